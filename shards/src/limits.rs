@@ -278,6 +278,8 @@ pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
 /// Usage in percent of the memory budget at which new queues, and puts to the largest queues, are
 /// refused.
 pub const SHED_GROWTH_PERCENT: u64 = 80;
+/// Percent of the memory budget that retries may fill. Puts to small queues still work there.
+pub const RETRIES_PERCENT: u64 = 85;
 /// Usage in percent of the memory budget at which all puts are refused.
 pub const SHED_PUTS_PERCENT: u64 = 90;
 /// Usage in percent of the memory budget at which new connections are refused.

@@ -148,6 +148,8 @@ pub struct Shard<W: World> {
     count_inboxes_ns: u64,
     /// When outcomes of jobs are next forgotten, while memory is short.
     forget_jobs_ns: u64,
+    /// When the stores are next told the room for retries.
+    admit_takes_ns: u64,
     /// When the memory for the next checkpoint is estimated again, and the last estimate.
     reserve: (u64, u64),
     /// On a full disk: the bytes of its outcomes, and whether their loss is logged.
@@ -230,6 +232,7 @@ impl<W: World> Shard<W> {
             spare_inboxes: Vec::new(),
             count_inboxes_ns: 0,
             forget_jobs_ns: 0,
+            admit_takes_ns: 0,
             reserve: (0, 0),
             outcomes: (0, false),
             decrypted: Vec::new(),

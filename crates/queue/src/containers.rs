@@ -5,6 +5,7 @@ pub(crate) mod figure;
 pub mod ids;
 pub(crate) mod index;
 pub(crate) mod names;
+pub(crate) mod packed;
 pub(crate) mod pages;
 pub(crate) mod random;
 pub(crate) mod rarely;

@@ -80,7 +80,7 @@ impl Store {
             leased += unsettled;
         }
         assert_eq!(group.leased, leased, "a group counts its leased messages");
-        let delayed = count(&mut group.delayed.iter().flat_map(|it| it.entries()).map(|it| it.0));
+        let delayed = count(&mut group.delayed.iter().flat_map(|it| it.from(0)).map(|it| it.0));
         assert_eq!(group.delayed(), delayed, "a group counts its delayed messages");
         let aside = count(&mut group.keys.pieces().copied());
         assert_eq!(u64::from(group.keys.count), aside, "a group counts what waits for a key");

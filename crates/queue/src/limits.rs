@@ -46,6 +46,14 @@ pub const DELETED_PER_CALL_MAX: u32 = 256;
 pub const SUSPECT_WAIT_MS: u32 = 5_000;
 /// Errors of pending letters in one partition that survive a restart.
 pub const STORED_ERRORS_MAX: usize = 1_024;
+/// Bytes of the different errors of pending letters in one partition.
+pub const PENDING_ERRORS_BYTES_MAX: usize = 8 << 20;
+/// The limit for these bytes while memory is short.
+pub const PENDING_ERRORS_BYTES_MIN: usize = 64 << 10;
+/// Messages that the shards of a process may lease or delay beyond the room for retries.
+pub const RETRY_RESERVE_MAX: usize = 16_384;
+/// Messages that each group may lease or delay even if other groups have used that reserve.
+pub const RETRY_RESERVE_MIN: usize = 64;
 /// Moves into one queue whose last round it recognizes after a crash.
 pub const ARRIVALS_MAX: usize = 8;
 /// Nanoseconds for which the end of an awaited job is kept for waits that have missed it.

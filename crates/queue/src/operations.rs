@@ -15,6 +15,7 @@ pub(crate) mod moving;
 pub(crate) mod purge;
 pub(crate) mod push;
 pub(crate) mod put;
+pub(crate) mod rationing;
 pub(crate) mod receives;
 pub(crate) mod remove;
 pub(crate) mod scheduled;

@@ -20,6 +20,7 @@ use crate::state::leases::{Cuts, Leases};
 use crate::state::placements::Scratch;
 use crate::state::purges::Purge;
 use crate::state::quota::Uses;
+use crate::state::reserve::Rationed;
 use crate::state::schedule::Schedule;
 use crate::state::selection::Selection;
 use crate::state::sessions::Sessions;
@@ -51,8 +52,9 @@ pub struct Store {
     pub(crate) wheel: Wheel<Timer>,
     /// Groups that may have messages for waiting consumers, in the order in which they are served.
     pub(crate) offers: VecDeque<(QueueId, u16)>,
-    /// Groups that could not serve a subscription because the partition had no free lease.
+    /// Groups that could not serve a waiting consumer, for lack of a lease or of room for retries.
     pub(crate) starved: Vec<(QueueId, u16)>,
+    pub(crate) rationed: Rationed,
     /// Groups with suspects, which are messages that are delivered alone.
     pub(crate) suspected: Suspected,
     pub(crate) discarded: Discarded,
@@ -112,6 +114,7 @@ impl Store {
             wheel: Wheel::new(),
             offers: VecDeque::new(),
             starved: Vec::new(),
+            rationed: Rationed::default(),
             suspected: Suspected::default(),
             discarded: Discarded::default(),
             purges: VecDeque::new(),

@@ -30,6 +30,7 @@ use crate::origin::Origin;
 use crate::partitions::Partitions;
 use crate::state::placements::Stored;
 use crate::state::quota::Quotas;
+use crate::state::reserve::RetryRoom;
 use crate::store::{Store, StoreConfig};
 
 /// The cached deadline of a store that has none, or that is not resting.
@@ -209,6 +210,13 @@ impl Stores {
     pub fn active_partitions_mut(&mut self) -> impl Iterator<Item = (usize, &mut Store)> {
         let (numbers, active) = (&self.numbers, select(&mut self.stores, &self.active));
         active.filter_map(|(place, store)| Some((*numbers.get(place)?, store)))
+    }
+
+    /// Sets the room for retries. Deliveries are held back when the leased messages could fill it.
+    pub fn set_retry_room(&mut self, room: RetryRoom) {
+        if self.stores[0].set_retry_room(room) {
+            self.stores.iter_mut().for_each(|store| store.rationed.groups.clear());
+        }
     }
 
     /// Applies the quotas of the plane to all queues.

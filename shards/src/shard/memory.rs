@@ -4,10 +4,10 @@ use ringway_protocol::{Code, Rejection};
 
 use super::Shard;
 use crate::limits::{
-    JOBS_DIVISOR, MEMORY_LOOK_NS, RESERVE_LOOK_NS, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
-    UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
+    JOBS_DIVISOR, MEMORY_LOOK_NS, RESERVE_LOOK_NS, RETRIES_PERCENT, SHED_GROWTH_PERCENT,
+    SMALL_REQUEST_BYTES, UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
 };
-use crate::queue::Store;
+use crate::queue::{RetryRoom, Store};
 use crate::shedding::Shed;
 use crate::storage::log::Log;
 use crate::world::World;
@@ -63,6 +63,20 @@ impl<W: World> Shard<W> {
         if self.performer.stores.has_freed_much() || is_short {
             self.world.release_free_memory();
         }
+        if now_ns >= self.admit_takes_ns {
+            self.admit_takes();
+        }
+    }
+
+    /// Tells the stores how much room the retries of leased messages have.
+    #[cold]
+    fn admit_takes(&mut self) {
+        self.admit_takes_ns = self.performer.now.ns + MEMORY_LOOK_NS;
+        let budget = &self.config.budget;
+        let memory_bytes = (budget.bytes() / 100 * RETRIES_PERCENT).saturating_sub(budget.used());
+        let checkpoint_bytes = self.checkpoint_room_bytes();
+        let shards = self.handoffs.local().len();
+        self.performer.stores.set_retry_room(RetryRoom { memory_bytes, checkpoint_bytes, shards });
     }
 
     /// Frees the buffers that only save allocations. With many shards, they could keep a server

@@ -20,6 +20,11 @@ impl<T> Rarely<T> {
         Self(None)
     }
 
+    /// Returns the value if it was written to.
+    pub fn get(&self) -> Option<&T> {
+        self.0.as_deref()
+    }
+
     /// Takes the value out if it was written to. From then on it reads as the constant again.
     pub fn take(&mut self) -> Option<Box<T>> {
         self.0.take()

@@ -104,12 +104,19 @@ impl TimerQueue {
         self.len == 0
     }
 
-    /// Returns the bytes in use, including memory kept for later entries. Visits each slot.
-    #[cfg(test)]
-    pub fn bytes(&self) -> usize {
-        let slots = self.levels.iter().flatten().flat_map(|level| level.iter());
-        let lists: usize = slots.map(|slot| size_of::<Slot>() + slot.list_bytes()).sum();
-        size_of::<Self>() + lists + self.chunks.bytes()
+    /// Returns the bytes in use, including memory kept for later entries.
+    pub fn heap_bytes(&self) -> usize {
+        self.levels.iter().flatten().count() * size_of::<Level>() + self.chunks.bytes()
+    }
+
+    /// Frees the memory that is kept for later entries.
+    pub fn shrink(&mut self) {
+        for level in levels_of(!self.used) {
+            let Some(slots) = self.levels[level].take() else { continue };
+            self.chunks.listed -= slots.iter().map(|slot| slot.full.capacity()).sum::<usize>();
+        }
+        let spare = std::mem::take(&mut self.chunks.spare);
+        self.chunks.entries -= spare.iter().flatten().map(Vec::capacity).sum::<usize>();
     }
 
     /// Adds an entry. If `due_ns` has passed, it is due at once.
@@ -257,15 +264,17 @@ impl TimerQueue {
     /// Moves entries from the first chunk of a level's first slot to lower levels.
     fn move_down(&mut self, level: usize, budget: &mut usize) {
         let slot = self.starts[level] >> (6 * level);
-        let (chunk, read) = self.slots_mut(level)[slot as usize % SLOTS].take_chunk();
+        let slots = self.levels[level].as_mut().expect("a level in use was made");
+        let (chunk, read) = slots[slot as usize % SLOTS].take_chunk(&mut self.chunks);
         let end = chunk.len().min(read + *budget);
         *budget -= end - read;
         for entry in &chunk[read..end] {
             self.link(*entry, level);
         }
-        let held = &mut self.slots_mut(level)[slot as usize % SLOTS];
+        let slots = self.levels[level].as_mut().expect("a level in use was made");
+        let held = &mut slots[slot as usize % SLOTS];
         if end < chunk.len() {
-            return held.put_back(chunk, end);
+            return held.put_back(chunk, end, &mut self.chunks);
         }
         let emptied = held.is_empty();
         self.chunks.give_back(chunk);
@@ -277,7 +286,6 @@ impl TimerQueue {
     /// Removes an entry from a slot, which must not be empty.
     #[inline]
     fn take(&mut self, level: usize, slot: u64) -> (u64, u64) {
-        // `slots_mut` would borrow all of `self`, but the chunks are needed as well.
         let slots = self.levels[level].as_mut().expect("a level in use was made");
         let held = &mut slots[slot as usize % SLOTS];
         let entry = held.take(&mut self.chunks);
@@ -343,11 +351,6 @@ impl TimerQueue {
     #[inline]
     fn slots(&self, level: usize) -> &Level {
         self.levels[level].as_ref().expect("a level in use was made")
-    }
-
-    #[inline]
-    fn slots_mut(&mut self, level: usize) -> &mut Level {
-        self.levels[level].as_mut().expect("a level in use was made")
     }
 }
 
@@ -415,12 +418,6 @@ impl Slot {
         self.full.len() > 1
     }
 
-    /// Returns the bytes of the list of chunks, without the chunks themselves.
-    #[cfg(test)]
-    pub fn list_bytes(&self) -> usize {
-        self.full.capacity() * size_of::<Vec<Entry>>()
-    }
-
     /// Appends an entry. `fresh` is true if the slot is empty.
     #[inline]
     pub fn append(&mut self, entry: Entry, tick: u64, fresh: bool, chunks: &mut Chunks) {
@@ -440,7 +437,9 @@ impl Slot {
         };
         let full = std::mem::replace(&mut self.open, chunks.get(size));
         if !full.is_empty() {
+            chunks.listed -= self.full.capacity();
             self.full.push_back(full);
+            chunks.listed += self.full.capacity();
         }
     }
 
@@ -451,7 +450,7 @@ impl Slot {
         let entry = chunk[self.read as usize];
         self.read += 1;
         if self.read as usize == chunk.len() {
-            let (chunk, _) = self.take_chunk();
+            let (chunk, _) = self.take_chunk(chunks);
             chunks.give_back(chunk);
         }
         entry
@@ -459,19 +458,19 @@ impl Slot {
 
     /// Removes and returns the first chunk, and the number of its entries that were removed before.
     /// The slot must not be empty.
-    pub fn take_chunk(&mut self) -> (Vec<Entry>, usize) {
+    pub fn take_chunk(&mut self, chunks: &mut Chunks) -> (Vec<Entry>, usize) {
         let read = std::mem::take(&mut self.read) as usize;
         let Some(chunk) = self.full.pop_front() else {
             return (std::mem::take(&mut self.open), read);
         };
-        self.shorten();
+        self.shorten(chunks);
         (chunk, read)
     }
 
     /// Frees the memory of the list if it is empty and large.
-    fn shorten(&mut self) {
+    fn shorten(&mut self, chunks: &mut Chunks) {
         if self.full.is_empty() && self.full.capacity() > LIST_KEPT_MAX {
-            self.full = VecDeque::new();
+            chunks.listed -= std::mem::take(&mut self.full).capacity();
         }
     }
 
@@ -513,18 +512,20 @@ impl Slot {
             before.expect("the chunk has one before it").append(&mut chunk);
         }
         chunks.give_back(chunk);
-        self.shorten();
+        self.shorten(chunks);
         Some((looked_at, looked_at - left))
     }
 
     /// Puts the first chunk back into the slot. Its first `read` entries have been removed.
-    pub fn put_back(&mut self, chunk: Vec<Entry>, read: usize) {
+    pub fn put_back(&mut self, chunk: Vec<Entry>, read: usize, chunks: &mut Chunks) {
         debug_assert!(read < chunk.len());
         self.read = read as u32;
         if self.open.is_empty() {
             self.open = chunk;
         } else {
+            chunks.listed -= self.full.capacity();
             self.full.push_front(chunk);
+            chunks.listed += self.full.capacity();
         }
     }
 }
@@ -534,18 +535,19 @@ impl Slot {
 pub struct Chunks {
     spare: [Vec<Vec<Entry>>; 3],
     entries: usize,
+    /// The capacity of the lists of all slots.
+    listed: usize,
 }
 
 impl Chunks {
     pub const fn new() -> Self {
-        Self { spare: [const { Vec::new() }; 3], entries: 0 }
+        Self { spare: [const { Vec::new() }; 3], entries: 0, listed: 0 }
     }
 
     /// Returns the bytes of all chunks, including spare ones and their list.
-    #[cfg(test)]
     pub fn bytes(&self) -> usize {
         let lists: usize = self.spare.iter().map(Vec::capacity).sum();
-        self.entries * size_of::<Entry>() + lists * size_of::<Vec<Entry>>()
+        self.entries * size_of::<Entry>() + (lists + self.listed) * size_of::<Vec<Entry>>()
     }
 
     fn get(&mut self, size: usize) -> Vec<Entry> {

@@ -103,7 +103,7 @@ impl Store {
             }
             Some(State::Retrying) => {
                 let delayed = group.delayed.iter().flat_map(|it| it.from(from));
-                Box::new(delayed.flat_map(|(piece, _)| each(*piece)))
+                Box::new(delayed.flat_map(|(piece, _)| each(piece)))
             }
             _ => Box::new(queue.messages_from(segments, from)),
         };

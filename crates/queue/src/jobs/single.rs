@@ -300,13 +300,13 @@ impl Store {
             return standing(&piece, State::Waiting, None);
         }
         let delayed = holder.delayed.as_ref().and_then(|delayed| delayed.from(sequence).next());
-        if let Some((piece, due_ns)) = delayed.filter(|it| has(it.0)) {
+        if let Some((piece, due_ns)) = delayed.filter(|it| has(&it.0)) {
             let due_ms = Some(wall_ms(due_ns / 1_000_000, now));
             // Without an attempt, it was postponed, or waits a moment for the pool of its session.
             return match piece.deliveries {
-                0 if due_ns <= now.ns + SOON_NS => standing(piece, State::Waiting, None),
-                0 => standing(piece, State::Scheduled, due_ms),
-                _ => standing(piece, State::Retrying, due_ms),
+                0 if due_ns <= now.ns + SOON_NS => standing(&piece, State::Waiting, None),
+                0 => standing(&piece, State::Scheduled, due_ms),
+                _ => standing(&piece, State::Retrying, due_ms),
             };
         }
         let leases = self.leases.of_group(holder.leases).filter(|lease| lease.pieces().any(has));

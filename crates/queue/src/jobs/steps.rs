@@ -211,7 +211,7 @@ impl Store {
     pub(crate) fn forget_messages(&mut self, id: QueueId) {
         self.steps.earlier.remove(&id);
         self.steps.withdrawn.retain(|(queue, _), _| *queue != id);
-        self.callers.told.retain(|(queue, ..), _| *queue != id);
+        self.callers.told.remove_queue(id);
     }
 }
 

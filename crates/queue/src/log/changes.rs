@@ -11,6 +11,7 @@
 //! recorded either.
 
 pub(crate) mod job;
+pub(crate) mod returned;
 pub(crate) mod series;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,6 +114,9 @@ changes! {
     20 Delayed { queue: u32, group: u16, messages: Piece, due_ns: u64, may_expire: bool }
     /// Waiting messages become dead letters at `due_ns`, for the reason with this number.
     21 Condemned { queue: u32, group: u16, messages: Piece, due_ns: u64, reason: u8 }
+    /// Like one of the last three changes for each row: see [`returned`]. This change occurs only
+    /// in checkpoints, and is never sent to other hosts.
+    63 Returned { queue: u32, group: u16, rows: &'a [u8] }
     /// Waiting messages are done for a group. If `kept`, the queue may keep them for later groups.
     22 Done { queue: u32, group: u16, sequence: u64, count: u32, kept: bool }
     /// Messages that no group had leased were removed.
@@ -379,6 +383,7 @@ impl Change<'_> {
             | Change::LeasedEach { queue, .. }
             | Change::AcknowledgedEach { queue, .. }
             | Change::Ready { queue, .. }
+            | Change::Returned { queue, .. }
             | Change::Delayed { queue, .. }
             | Change::Condemned { queue, .. }
             | Change::Explained { queue, .. }

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 
 use super::Log;
+use super::changes::Change;
 use super::piece::{Budget, FreeRun, Piece};
 use super::readers::Way;
 use super::reading::{Next, Plan};
@@ -455,6 +456,31 @@ impl Cursor {
         self.suspects.messages()
     }
 
+    /// Returns the number of pieces of returned messages that a checkpoint contains.
+    pub fn returned_pieces(&self) -> usize {
+        self.ready.stored_pieces() + self.suspects.stored_pieces()
+    }
+
+    pub fn returned_heap_bytes(&self) -> usize {
+        let suspects = self.suspects.get().map_or(0, |it| size_of::<Ready>() + it.heap_bytes());
+        self.ready.heap_bytes() + suspects
+    }
+
+    pub fn returned_checkpoint_bytes(&self) -> u64 {
+        self.ready.checkpoint_bytes() + self.suspects.checkpoint_bytes()
+    }
+
+    /// Passes the histories of the returned messages on as changes.
+    pub fn write_returned<E>(
+        &self,
+        queue: u32,
+        group: u16,
+        mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.ready.write(queue, group, &mut write)?;
+        self.suspects.write(queue, group, write)
+    }
+
     /// Makes messages ready again, before new ones.
     #[inline]
     pub fn give_back(&mut self, piece: Piece) {
@@ -469,7 +495,7 @@ impl Cursor {
 
     /// Like [`Cursor::give_back`] for each of the pieces.
     pub fn give_back_all(&mut self, pieces: &[Piece]) {
-        if self.returns.is_some() || pieces.iter().any(Piece::is_suspect) {
+        if self.returns.is_some() || pieces.iter().any(Piece::has_history) {
             pieces.iter().for_each(|piece| self.give_back(*piece));
         } else {
             self.ready.insert_all(pieces);
@@ -528,11 +554,6 @@ impl Cursor {
             return found;
         }
         self.suspects.take_out(segments, sequence, messages_max)
-    }
-
-    /// Returns the sequence of the oldest returned message, suspects included.
-    pub fn first_returned(&self) -> Option<u64> {
-        self.ready.first().into_iter().chain(self.suspects.first()).min()
     }
 
     /// Returns the runs of returned messages and suspects that end after `sequence`, in order.

@@ -221,7 +221,7 @@ pub(crate) fn decimal(mut number: u64, digits: &mut [u8; 20]) -> &[u8] {
 }
 
 /// The error with which a job has failed for the last time. It is empty if no worker reported one.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LastError {
     error: Box<str>,
     traceback: Box<str>,

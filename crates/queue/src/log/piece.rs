@@ -46,6 +46,12 @@ impl Piece {
         self.losses >= SUSPECT
     }
 
+    /// Returns true if a delivery of the messages has counted.
+    #[inline]
+    pub fn has_history(&self) -> bool {
+        self.deliveries | self.losses != 0
+    }
+
     /// Creates a piece for messages that were never delivered. Its size in bytes is not set.
     #[inline]
     pub const fn unseen(sequence: u64, segment: u32, offset: u32, count: u32) -> Self {

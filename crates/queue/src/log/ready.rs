@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use self::pieces::Pieces;
+use super::changes::Change;
 use super::piece::{Budget, FreeRun, Piece};
 use super::segments::Segments;
 use crate::containers::pages::Table;
@@ -19,6 +20,8 @@ use crate::containers::rarely::{Nothing, Rarely};
 const BITS: u64 = u64::BITS as u64;
 /// So many empty blocks always stay, so that the places of a busy queue remain valid.
 const EMPTY_BLOCKS_MIN: usize = 4_096;
+/// An index keeps room for so many blocks while it needs fewer.
+const KEPT_BLOCKS_MAX: usize = 256;
 
 /// Ready messages of one log, none of which is there twice.
 #[derive(Debug, Default)]
@@ -67,13 +70,46 @@ impl Ready {
         self.messages == 0
     }
 
+    /// Returns the number of pieces that a checkpoint contains.
+    pub fn stored_pieces(&self) -> usize {
+        self.pieces.stored()
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        let blocks = self.passed.blocks.capacity() * size_of::<Block>();
+        self.pieces.get().map_or(0, |pieces| size_of::<Pieces>() + pieces.heap_bytes())
+            + self.passed.get().map_or(0, |_| size_of::<Passed>() + blocks)
+    }
+
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.pieces.checkpoint_bytes()
+    }
+
+    /// Frees the buffers that an empty index keeps for later messages.
+    pub fn shrink(&mut self) {
+        if self.is_empty() {
+            *self = Self::default();
+        }
+    }
+
+    /// Passes the histories of the messages on as changes. A message without one needs no change,
+    /// since it is like a new one.
+    pub fn write<E>(
+        &self,
+        queue: u32,
+        group: u16,
+        write: impl FnMut(&Change<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.pieces.write(queue, group, write)
+    }
+
     /// Adds any messages.
     pub fn insert(&mut self, piece: Piece) {
         self.messages += u64::from(piece.count);
         self.pieces.insert(piece);
     }
 
-    /// Adds any messages, which will probably leave soon and in their order.
+    /// Adds messages without a history, which will probably leave soon and in their order.
     pub fn insert_all(&mut self, pieces: &[Piece]) {
         self.messages += pieces.iter().map(|piece| u64::from(piece.count)).sum::<u64>();
         self.pieces.insert_all(pieces);
@@ -147,7 +183,7 @@ impl Ready {
     /// Returns the lowest sequence.
     #[inline]
     pub fn first(&self) -> Option<u64> {
-        let piece = self.pieces.first().map(|piece| piece.sequence);
+        let piece = Some(self.pieces.first()).filter(|first| *first != u64::MAX);
         piece.into_iter().chain(self.passed.first_sequence()).min()
     }
 
@@ -156,11 +192,15 @@ impl Ready {
     #[inline]
     pub fn take_first(&mut self, segments: &Segments, budget: Budget, one: bool) -> Option<Piece> {
         let passed = self.passed.first_sequence().unwrap_or(u64::MAX);
-        let Some(mut rest) = self.pieces.first().filter(|it| it.sequence < passed).copied() else {
+        let first = self.pieces.first();
+        if passed <= first {
             return self.take_first_passed(segments, budget, one);
+        }
+        let mut rest = self.pieces.remove_first(first)?;
+        let Some((count, bytes)) = within(segments, &rest, budget, one) else {
+            self.pieces.insert(rest);
+            return None;
         };
-        let (count, bytes) = within(segments, &rest, budget, one)?;
-        self.pieces.remove(rest.sequence);
         let front = rest.split_front(count, bytes);
         if rest.count > 0 {
             self.pieces.insert(rest);
@@ -172,7 +212,7 @@ impl Ready {
     /// Removes the oldest pieces while `accept` returns true, as far as that is quick.
     #[inline(always)]
     pub fn drain_first(&mut self, mut accept: impl FnMut(&Piece) -> bool) {
-        if self.pieces.first().is_none() {
+        if !self.pieces.has_recent() {
             return;
         }
         self.pieces.drain_recent(self.passed.first_sequence().unwrap_or(u64::MAX), |piece| {
@@ -251,7 +291,7 @@ impl Ready {
         let first = run.sequence.max(range.start);
         let end = range.end.min(run.end()).min(first + u64::from(most));
         let count = end.checked_sub(first).filter(|count| *count > 0)? as u32;
-        let Some(mut piece) = self.pieces.with(first).copied() else {
+        let Some(mut piece) = self.pieces.with(first) else {
             return Some(segments.piece(run.slot, first, count));
         };
         segments.split(&mut piece, first);
@@ -345,8 +385,17 @@ impl Passed {
         while self.blocks.pop_front_if(|block| block.bits == 0).is_some() {
             (self.first, self.empty) = (self.first.wrapping_add(1), self.empty - 1);
         }
-        if self.blocks.is_empty() {
-            self.blocks.shrink_to(EMPTY_BLOCKS_MIN);
+        if self.blocks.capacity() > KEPT_BLOCKS_MAX {
+            self.shrink();
+        }
+    }
+
+    fn shrink(&mut self) {
+        if self.empty > self.blocks.len() / 16 * 15 {
+            self.drop_empty();
+        }
+        if self.blocks.capacity() > 4 * self.blocks.len() {
+            self.blocks.shrink_to(KEPT_BLOCKS_MAX.max(2 * self.blocks.len()));
         }
     }
 }

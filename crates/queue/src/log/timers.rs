@@ -18,6 +18,8 @@ pub(crate) enum Timer {
     Delayed(u32, u16),
     /// Offers suspects to busy consumers too, because no free consumer has asked for them.
     Suspects,
+    /// Begins a turn, which looks at the groups whose deliveries are held back.
+    Rations,
     /// Drops messages that the queue in this slot has kept too long after they were done.
     Kept(u32),
     /// Deletes the queue in this slot if it was not used.

@@ -97,8 +97,16 @@ impl Store {
 
     /// Serves waiting takes and subscriptions in turn, until one of them gets messages.
     fn serve(&mut self, now: Now, taken: &mut Taken) -> Option<Answer> {
-        while let Some(mut turn) = self.next_turn() {
+        while let Some(mut turn) = self.next_turn(now) {
             taken.clear();
+            let ration = match self.waits[turn.slot].asks {
+                Asks::Take(Take { acknowledged: true, .. }) => u32::MAX,
+                _ => self.ration(turn.id, turn.group, now),
+            };
+            if ration == 0 {
+                self.starve(turn);
+                continue;
+            }
             if turn.suspects {
                 if let Some(answer) = self.serve_suspect(turn, now, taken) {
                     return Some(answer);
@@ -108,7 +116,7 @@ impl Store {
                     continue;
                 }
             }
-            turn.share = self.share(turn, now);
+            turn.share = self.share(turn, now).min(ration);
             let Wait { asks, origin, .. } = self.waits[turn.slot];
             match asks {
                 Asks::Subscription(index) => {
@@ -123,8 +131,9 @@ impl Store {
                 }
                 Asks::Take(take) => {
                     let consumer = Consumer::of(origin);
+                    let cut = Take { messages_max: take.messages_max.min(ration), ..take };
                     let outcome =
-                        self.deliver_to_take(&take, turn.group, turn.share, consumer, now, taken);
+                        self.deliver_to_take(&cut, turn.group, turn.share, consumer, now, taken);
                     if outcome.is_ok() && taken.count == 0 {
                         self.look_further(turn, now);
                         continue;

@@ -334,7 +334,7 @@ impl Queue {
         let Some(delayed) = self.groups.at(group).delayed.as_deref() else { return Ok(()) };
         delayed.from(from).try_for_each(|(piece, due_ns)| {
             let due_ms = (due_ns < OVERDUE_NS).then(|| page.wall_ms(due_ns / 1_000_000));
-            page.add(*piece, from, due_ms)
+            page.add(piece, from, due_ms)
         })
     }
 

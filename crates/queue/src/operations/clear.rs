@@ -73,9 +73,7 @@ impl Store {
             return Some(count);
         }
         let piece = queue.groups.at_mut(group).delayed.as_mut()?.take_first(u64::MAX)?.piece;
-        for sequence in piece.sequence..piece.end() {
-            self.callers.told.remove(&(queue.id, group, sequence));
-        }
+        self.callers.told.remove_all(queue.id, group, piece.sequence..piece.end());
         self.end(GroupSlot { slot, group }, &piece, true, Ending::Purged);
         Some(piece.count)
     }

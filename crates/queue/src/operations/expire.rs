@@ -55,6 +55,7 @@ impl Store {
                 Timer::Workflow(slot) => self.wake_workflow(slot),
                 Timer::Control(slot) => self.wake_control(slot, now),
                 Timer::Moves(slot) => self.wake_moves(slot, now),
+                Timer::Rations => self.rationed.has_timer = false,
                 Timer::Suspects => self.look_at_suspects(now),
                 Timer::Lease(slot) => left = left.saturating_sub(self.run_out(slot, now)),
                 Timer::Delayed(slot, group) => {

@@ -162,7 +162,7 @@ impl Queue {
         let returned = self.logs.at(priority).cursors.at(jobs.group).returned_from(segments, first);
         let delayed = self.groups.at(jobs.group).delayed.iter().flat_map(|it| it.from(first));
         let tried =
-            returned.take_while(is_within).chain(delayed.map(|it| *it.0).take_while(is_within));
+            returned.take_while(is_within).chain(delayed.map(|it| it.0).take_while(is_within));
         for it in Vec::from_iter(tried) {
             let (from, until) = (it.sequence.max(first), it.end().min(piece.end()));
             if from < until {

@@ -131,6 +131,7 @@ impl Store {
             && !(take.acknowledged && (queue.keys.is_some() || queue.controls_takes()))
             && queue.logs.live_bytes() <= queue.logs.live() * u64::from(SERIES_RECORD_BYTES_MAX)
             && !self.has_suspects()
+            && !self.leases.lack_room()
             && self.check_consumer(take.queue, take.group).is_ok();
         let most = queue.ready_for(group, holder).min(Size::SeriesTakes.or(SERIES_TAKES_MAX) as u64)
             as usize;

@@ -73,6 +73,7 @@ impl Store {
         if holder.serves_all()
             && !queue.pause.takes
             && !leases.is_full()
+            && !leases.lack_room()
             && let Some(piece) =
                 queue.only_run(group, segments, limits(take, take.messages_max), now)
         {
@@ -104,8 +105,21 @@ impl Store {
             }
             return self.take_nothing(take, group, origin);
         }
+        let is_behind = holder.single_active || holder.waits.wanted > 0;
+        let cut;
+        let take = if self.leases.lack_room() && !take.acknowledged {
+            let ration = self.ration(take.queue, group, now);
+            if ration == 0 {
+                self.end_overdue(take.queue, now);
+                return self.take_nothing(take, group, origin);
+            }
+            cut = Take { messages_max: take.messages_max.min(ration), ..*take };
+            &cut
+        } else {
+            take
+        };
         let messages_max = take.messages_max.min(u32::try_from(spare).unwrap_or(u32::MAX));
-        if holder.single_active || holder.waits.wanted > 0 {
+        if is_behind {
             return self.take_behind(take, group, messages_max, origin, now, taken);
         }
         let consumer = origin.map_or(Consumer::NONE, Consumer::of);

@@ -99,9 +99,9 @@ impl Store {
     }
 
     /// Returns the next request to serve. Groups with ready messages take turns as well.
-    pub(crate) fn next_turn(&mut self) -> Option<Turn> {
+    pub(crate) fn next_turn(&mut self, now: Now) -> Option<Turn> {
         if !self.starved.is_empty() && !self.leases.is_full() {
-            self.offers.extend(self.starved.drain(..));
+            self.feed_starved(now);
         }
         while let Some((id, group)) = self.offers.pop_front() {
             let group = usize::from(group);
@@ -158,8 +158,8 @@ impl Store {
         self.offer(turn.id, turn.group);
     }
 
-    /// Registers a group that has messages for a subscription but no free lease. It tries again
-    /// when there is one.
+    /// Registers a group that has messages for a waiting consumer but may not lease them. It tries
+    /// again when it may.
     #[cold]
     pub(crate) fn starve(&mut self, turn: Turn) {
         let queue = self.catalog.at_mut(turn.id.slot() as u32);

@@ -9,10 +9,12 @@ use ringway_protocol::{
 use ringway_workflows::Change as Part;
 
 use crate::clock::Now;
+use crate::log::changes::returned::unpack;
 use crate::log::changes::{Change, List, UNFIT};
 use crate::log::dead_letter::{LastError, Reason};
 use crate::log::logs::{LOGS, SCHEDULED, priority_of};
 use crate::log::piece::{Budget, FreeRun, Piece};
+use crate::log::ready::merged;
 use crate::log::segments::{Segments, Spot};
 use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
@@ -200,6 +202,9 @@ impl Store {
                     );
                 }
             }
+            Change::Returned { queue, group, rows } => {
+                unpack(queue, group, rows)?.into_iter().try_for_each(|it| self.apply_one(it))?;
+            }
             Change::Explained { queue, group, sequence, error, traceback } => {
                 let message = (self.catalog.at(queue).id, group.into(), sequence);
                 self.explain_again(message, LastError::new(error, traceback));
@@ -207,6 +212,8 @@ impl Store {
             Change::Done { queue, group, sequence, count, kept } => {
                 let holder = GroupSlot { slot: queue, group: group.into() };
                 for piece in self.take_waiting(holder, sequence, count)? {
+                    let id = self.catalog.at(queue).id;
+                    self.callers.told.remove_all(id, holder.group, piece.sequence..piece.end());
                     match kept {
                         true => self.finish(holder, &piece, false),
                         false => self.end(holder, &piece, false, Ending::Withdrawn),
@@ -554,7 +561,8 @@ impl Queue {
             return self.unseen_at(segments, group, at, most);
         }
         let returned = log.cursors.at_mut(group).take_returned(segments, at, most);
-        returned.or_else(|| self.groups.at_mut(group).delayed.as_mut()?.remove(segments, at))
+        returned
+            .or_else(|| self.groups.at_mut(group).delayed.as_mut()?.remove_some(segments, at, most))
     }
 
     /// Takes out messages that are new to the group. Earlier new messages stay in the queue: they
@@ -633,23 +641,30 @@ impl Queue {
                 holder.keys.note_passed(segments[piece.segment].key_of(sequence), sequence);
             }
         }
-        let delayed = holder.delayed.iter().flat_map(|it| it.unended());
-        let mut passed = Vec::from_iter(leased.chain(delayed).map(|piece| (piece, true)));
-        for priority in logs.urgent_first() {
-            let cursor = logs.at_mut(priority).cursors.at_mut(group);
-            while let Some(first) = cursor.first_returned() {
-                passed
-                    .extend(cursor.take_returned(segments, first, u32::MAX).map(|it| (it, false)));
-            }
-        }
+        let returned =
+            logs.urgent_first().map(|it| logs.at_mut(it).cursors.at_mut(group).drain_returned());
+        let returned = Vec::from_iter(returned);
+        let returned = || {
+            returned.iter().flat_map(|both| {
+                let [ready, suspects] = both.each_ref().map(|it| it.pieces_from(segments, 0));
+                merged(ready, suspects, |piece| piece.sequence).map(|piece| (piece, false))
+            })
+        };
+        let delayed = || holder.delayed.iter().flat_map(|it| it.unended()).map(|it| (it, true));
         // A message in flight has its key. Of a batch, the oldest one does, even if it has
         // returned. Other returned messages may have let another priority pass.
-        passed.sort_by_key(|(piece, is_in_flight)| match priority_of(piece.sequence) {
-            0 if has_batches => (1, piece.sequence),
-            _ if *is_in_flight => (0, 0),
-            _ if piece.deliveries > 0 => (1, u64::MAX),
-            _ => (2, 0),
-        });
+        let is_batched = |it: &(Piece, bool)| has_batches && priority_of(it.0.sequence) == 0;
+        let sequence = |it: &(Piece, bool)| it.0.sequence;
+        let (mut batched, leased): (Vec<_>, Vec<_>) =
+            leased.map(|it| (it, true)).partition(is_batched);
+        batched.sort_unstable_by_key(sequence);
+        let waiting = merged(delayed().filter(is_batched), returned().filter(is_batched), sequence);
+        let passed = leased
+            .into_iter()
+            .chain(delayed().filter(|it| !is_batched(it)))
+            .chain(merged(batched.into_iter(), waiting, sequence))
+            .chain(returned().filter(|it| !is_batched(it) && it.0.deliveries > 0))
+            .chain(returned().filter(|it| !is_batched(it) && it.0.deliveries == 0));
         for (piece, is_in_flight) in passed {
             need_all(&mut holder.keys, segments, &piece);
             let cursor = logs.of_mut(piece.sequence).cursors.at_mut(group);

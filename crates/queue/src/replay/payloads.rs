@@ -23,6 +23,7 @@ use crate::containers::varint;
 use crate::containers::varint::{read_lengths, write_lengths};
 use crate::limits::SEGMENT_BYTES;
 use crate::log::cache::{Key, StoredRun};
+use crate::log::changes::returned::unpack;
 use crate::log::changes::{Change, UNFIT};
 use crate::log::logs::{LOGS, SCHEDULED, first_of, priority_of};
 use crate::log::piece::Alike;
@@ -269,6 +270,10 @@ pub fn fill_in<E: From<Rejection>>(
                 load(Key::Part(queue.0, hash), 0, length, &mut bytes)?;
                 Change::Instance { queue: queue.slot() as u32, id, part, bytes: &bytes }
                     .encode(out);
+            }
+            Change::Returned { queue, group, rows } => {
+                unpack(queue, group, rows)?.iter().for_each(|change| change.encode(out));
+                time_ms = 0;
             }
             other => {
                 time_ms = if let Change::Time { ns, .. } = other { ns / 1_000_000 } else { 0 };

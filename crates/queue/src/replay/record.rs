@@ -14,6 +14,7 @@ use crate::log::changes::{Change, List};
 use crate::log::journal::Journal;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::{Piece, walk};
+use crate::log::ready::merged;
 use crate::log::segment::Segment;
 use crate::state::groups::GroupSlot;
 use crate::state::queue::{Pause, Queue};
@@ -220,21 +221,19 @@ impl Store {
         leases.sort_by_key(|lease| (lease.ends_ns, lease.id));
         let leased: Vec<Vec<Piece>> =
             leases.iter().map(|lease| lease.pieces_with_gaps(&self.segments)).collect();
-        let delayed = holder.delayed.iter().flat_map(|delayed| delayed.entries());
-        let delayed: Vec<_> = delayed.collect();
+        let in_flight = leased.iter().flatten().filter(|piece| !piece.is_settled());
+        let mut in_flight = Vec::from_iter(in_flight.map(Piece::run));
+        in_flight.sort_unstable_by_key(|run| run.sequence);
         for priority in queue.logs.urgent_first() {
             let log = queue.logs.at(priority);
-            let returned = Vec::from_iter(log.cursors.at(group).returned_from(&self.segments, 0));
-            let of_log = |piece: &&Piece| priority_of(piece.sequence) == priority;
-            let held = leased.iter().flatten().filter(|piece| !piece.is_settled()).filter(of_log);
-            let held = held.chain(delayed.iter().map(|(piece, _)| piece).filter(of_log));
-            let mut held: Vec<(u64, u64)> =
-                held.chain(&returned).map(|piece| (piece.sequence, piece.end())).collect();
-            held.sort_unstable();
-            self.write_done(queue, group, log, &held, writer)?;
-            for messages in returned {
-                writer.add(&Change::Ready { queue: slot, group: group_number, messages })?;
-            }
+            let delayed = holder.delayed.iter().flat_map(|it| it.from(0)).map(|it| it.0.run());
+            let held = merged(in_flight.iter().copied(), delayed, |run| run.sequence);
+            let held = held.filter(|run| priority_of(run.sequence) == priority);
+            let held = merged(held, log.cursors.at(group).returned_runs(0), |run| run.sequence);
+            self.write_done(queue, group, log, held.map(|run| (run.sequence, run.end())), writer)?;
+            log.cursors
+                .at(group)
+                .write_returned(slot, group_number, |change| writer.add(change))?;
         }
         for (lease, pieces) in leases.iter().zip(&leased) {
             writer.add(&Change::Leased {
@@ -246,15 +245,8 @@ impl Store {
             })?;
             self.leases.write_taker(lease, |change| writer.add(change))?;
         }
-        for (messages, (due_ns, may_expire, reason)) in delayed {
-            let group = group_number;
-            writer.add(&match reason {
-                None => Change::Delayed { queue: slot, group, messages, due_ns, may_expire },
-                Some(reason) => {
-                    let reason = reason as u8;
-                    Change::Condemned { queue: slot, group, messages, due_ns, reason }
-                }
-            })?;
+        if let Some(delayed) = &holder.delayed {
+            delayed.write(GroupSlot { slot, group }, |change| writer.add(change))?;
         }
         self.explanations(queue, group).try_for_each(|change| writer.add(&change))
     }
@@ -266,11 +258,11 @@ impl Store {
         queue: &Queue,
         group: usize,
         log: &Log,
-        held: &[(u64, u64)],
+        held: impl Iterator<Item = (u64, u64)>,
         writer: &mut Writer<'_>,
     ) -> io::Result<()> {
         let (slot, cursor) = (queue.id.slot() as u32, log.cursors.at(group));
-        let mut held = held.iter().copied().peekable();
+        let mut held = held.peekable();
         for segment in log.slots(&self.segments).map(|slot| &self.segments[slot]) {
             for (first, end, is_kept) in runs(segment) {
                 let mut at = first;

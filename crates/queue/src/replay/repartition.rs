@@ -344,6 +344,7 @@ impl Repartition {
             | Change::Continued { .. }
             | Change::Done { .. }
             | Change::Ready { .. }
+            | Change::Returned { .. }
             | Change::Delayed { .. }
             | Change::Explained { .. }
             | Change::Condemned { .. } => {

@@ -45,7 +45,11 @@ impl Store {
         let workflow = self.workflows.all.get(&(queue.id.slot() as u32));
         let instances =
             workflow.map_or(0, |it| it.workflow.instance_count() as u64 * INSTANCE_BYTES);
-        messages + timers + (remembered + jobs) as u64 + schedules + instances
+        let delayed =
+            queue.groups.iter().filter_map(|(_, it)| Some(it.delayed.as_ref()?.heap_bytes()));
+        let cursors = queue.logs.iter().flat_map(|log| log.cursors.iter());
+        let retries: usize = delayed.chain(cursors.map(|it| it.returned_heap_bytes())).sum();
+        messages + timers + (remembered + jobs + retries) as u64 + schedules + instances
     }
 
     /// Takes the newest message of a log for a typical one.

@@ -1,8 +1,6 @@
 //! The caller of a job: where the job's message asks for the result to be sent, and the messages
 //! that are sent there.
 
-use std::collections::BTreeMap;
-
 use ringway_protocol::bytes::Append;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringway_protocol::name::{DEAD_LETTER_SUFFIX, REPLIES_PREFIX};
@@ -10,8 +8,9 @@ use ringway_protocol::record::{CORRELATION, FINAL, PART, PARTS, REPLY_TO, RESTRI
 use ringway_protocol::{Attribute, Code, QueueId, QueueName, Record, Records, Rejection, record};
 use ringway_workflows::SUFFIX;
 
-use crate::log::dead_letter::{LastError, QUEUE_HEADER, shortened};
-use crate::log::notices::{Condemned, Posting};
+use super::told::Told;
+use crate::log::dead_letter::{QUEUE_HEADER, shortened};
+use crate::log::notices::Posting;
 
 /// Maximum bytes of one part of a result.
 const PART_BYTES_MAX: usize = 60_000;
@@ -155,7 +154,7 @@ pub(crate) fn is_progress(records: Records<'_>) -> bool {
 pub(crate) struct Callers {
     /// Messages that can become dead letters because their callers were notified, with their
     /// errors.
-    pub told: BTreeMap<Condemned, LastError>,
+    pub told: Told,
 }
 
 /// The kind of the messages in a posting.

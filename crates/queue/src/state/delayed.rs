@@ -1,13 +1,18 @@
 //! The messages of a group that wait for the end of a delay.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use super::groups::GroupSlot;
 use super::queue::Queue;
-use crate::containers::pages::{ENTRIES, Table};
+use crate::containers::packed::{Block, Packed, Row};
+use crate::containers::pages::Table;
 use crate::containers::wheel::TimerId;
 use crate::limits::COMING_BACK_PER_CALL_MAX;
+use crate::log::changes::Change;
+use crate::log::changes::returned::{
+    COLUMNS, CONDEMNED, DELAYED, MAY_EXPIRE, block_bytes, write_packed,
+};
 use crate::log::dead_letter::Reason;
 use crate::log::piece::Piece;
+use crate::log::ready::merged;
 use crate::log::segments::Segments;
 
 /// The time until which messages with [pending](crate::operations::settle) letters are delayed.
@@ -47,21 +52,67 @@ impl DelayedPiece {
     }
 }
 
+/// Is added to the difference of the two times of an entry, either of which can be the later one.
+const BIAS_NS: u64 = 1 << 63;
+
+impl Row<11> for DelayedPiece {
+    type Key = u64;
+    const HAS_TIME: bool = true;
+    const STORED: usize = COLUMNS;
+
+    #[inline(always)]
+    fn key(column: impl Fn(usize) -> u64) -> u64 {
+        column(0)
+    }
+
+    #[inline(always)]
+    fn time(column: impl Fn(usize) -> u64) -> u64 {
+        column(5).wrapping_sub(column(7) ^ BIAS_NS)
+    }
+
+    fn to_columns(&self) -> [u64; 11] {
+        let [sequence, count, tries, first, losses, segment, offset, bytes] =
+            self.piece.to_columns();
+        let kind = match self.dead_letter_reason {
+            Some(reason) => CONDEMNED + reason as u64,
+            None if self.wake_ns < self.due_ns => MAY_EXPIRE,
+            None => DELAYED,
+        };
+        let early = self.due_ns.wrapping_sub(self.wake_ns) ^ BIAS_NS;
+        [sequence, count, tries, first, losses, self.due_ns, kind, early, segment, offset, bytes]
+    }
+
+    fn from_columns(all: [u64; 11]) -> Self {
+        let [sequence, count, tries, first, losses, due_ns, kind, _, segment, offset, bytes] = all;
+        let piece =
+            Piece::from_columns([sequence, count, tries, first, losses, segment, offset, bytes]);
+        let reason = kind.checked_sub(CONDEMNED).and_then(|it| Reason::from_number(it as u8));
+        Self { piece, due_ns, wake_ns: Self::time(|at| all[at]), dead_letter_reason: reason }
+    }
+
+    fn checkpoint_bytes(block: &Block<11>) -> usize {
+        block_bytes::<Self, 11>(block)
+    }
+}
+
+/// The tables of a group's delayed messages.
+const TIMED: usize = 0;
+const OVERDUE: usize = 1;
+const PENDING: usize = 2;
+
 /// The messages of one group that were returned with a delay. When the delay is over, they become
 /// ready again, before new messages.
 ///
-/// Invariant: `wakes` contains each entry of `pieces` once; no two pieces overlap; `messages`
-/// counts the messages of all pieces.
+/// Invariant: no two pieces overlap; `messages` counts the messages of all pieces.
 ///
 /// Delayed messages stay in their segments, count as held, and keep their keys busy.
 ///
-/// Each group stores its delayed messages by sequence and by the time of their next check. That is
-/// when the delay is over, or earlier if some may expire. A group has one timer for all of them, so
-/// a message that ends early has no timer to cancel.
+/// The tables are sorted by sequence, and know the time of their next check. That is when a delay
+/// is over, or earlier if messages may expire. A group has one timer for all of them, so a message
+/// that ends early has no timer to cancel.
 #[derive(Debug, Default)]
 pub(crate) struct Delayed {
-    pub(crate) pieces: BTreeMap<u64, DelayedPiece>,
-    wakes: BTreeSet<(u64, u64)>,
+    tables: [Packed<DelayedPiece, 11>; 3],
     pub(crate) messages: u64,
     /// Those of them whose letters are pending.
     pub(crate) pending: u64,
@@ -81,32 +132,75 @@ impl Delayed {
         self.messages
     }
 
-    pub(crate) fn insert(&mut self, entry: DelayedPiece) {
-        let sequence = entry.piece.sequence;
+    /// Returns the number of their pieces.
+    pub fn pieces(&self) -> usize {
+        self.tables.iter().map(Packed::len).sum()
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        self.tables.iter().map(Packed::heap_bytes).sum()
+    }
+
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.tables.iter().map(Packed::checkpoint_bytes).sum()
+    }
+
+    /// Passes all messages on as changes.
+    pub fn write<E>(
+        &self,
+        GroupSlot { slot, group }: GroupSlot,
+        mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.tables.iter().try_for_each(|it| write_packed(it, slot, group as u16, &mut write))
+    }
+
+    /// Adds messages. Returns true if they need a piece of their own.
+    pub(crate) fn insert(&mut self, entry: DelayedPiece) -> bool {
         self.messages += u64::from(entry.piece.count);
         self.pending += entry.pending();
         self.overdue += entry.overdue();
-        let before = self.pieces.range_mut(..sequence).next_back();
-        if before.is_some_and(|(_, before)| before.join(&entry)) {
-            return;
-        }
-        self.wakes.insert((entry.wake_ns, sequence));
-        let before = self.pieces.insert(sequence, entry);
-        debug_assert!(before.is_none(), "a message waits once");
+        let table = &mut self.tables[match entry.due_ns {
+            PENDING_NS => PENDING,
+            OVERDUE_NS => OVERDUE,
+            _ => TIMED,
+        }];
+        let before = table.up_to(entry.piece.sequence);
+        debug_assert!(
+            before.is_none_or(|it| it.piece.end() <= entry.piece.sequence),
+            "it waits once"
+        );
+        let joined = before.and_then(|mut before| before.join(&entry).then_some(before));
+        table.insert(joined.unwrap_or(entry));
+        joined.is_none()
     }
 
     fn take_out(&mut self, sequence: u64) -> Option<DelayedPiece> {
-        let entry = self.pieces.remove(&sequence)?;
-        self.wakes.remove(&(entry.wake_ns, sequence));
+        let entry = self.tables.iter_mut().find_map(|table| table.remove(sequence))?;
         self.messages -= u64::from(entry.piece.count);
         self.pending -= entry.pending();
         self.overdue -= entry.overdue();
         Some(entry)
     }
 
+    /// Returns the entry of a table that has a message.
+    fn find_in(&self, table: usize, sequence: u64) -> Option<DelayedPiece> {
+        self.tables[table].up_to(sequence).filter(|entry| sequence < entry.piece.end())
+    }
+
+    /// Returns the entry that has a message.
+    pub(crate) fn find(&self, sequence: u64) -> Option<DelayedPiece> {
+        (TIMED..=PENDING).find_map(|table| self.find_in(table, sequence))
+    }
+
+    /// Returns the entries of a table that end after `sequence`, in order.
+    fn after(&self, table: usize, sequence: u64) -> impl Iterator<Item = DelayedPiece> {
+        let first = self.find_in(table, sequence).map_or(sequence, |entry| entry.piece.sequence);
+        self.tables[table].iter_from(first)
+    }
+
     /// Returns the time of the earliest check.
     pub(crate) fn next_wake_ns(&self) -> Option<u64> {
-        let (wake_ns, _) = *self.wakes.first()?;
+        let wake_ns = self.tables.iter().find_map(Packed::earliest_time)?;
         Some(if self.has_pending() { wake_ns.min(self.retry_ns) } else { wake_ns })
     }
 
@@ -116,96 +210,70 @@ impl Delayed {
 
     /// Returns true if the letter of a message is pending.
     pub(crate) fn is_pending(&self, sequence: u64) -> bool {
-        self.pending_from(sequence).next().is_some_and(|(piece, _)| piece.sequence <= sequence)
+        self.find_in(PENDING, sequence).is_some()
     }
 
     /// Returns the pieces with pending letters that end after `sequence`, in order.
     pub(crate) fn pending_from(&self, sequence: u64) -> impl Iterator<Item = (Piece, Reason)> {
-        let first = self.pieces.range(..=sequence).next_back().map_or(sequence, |(at, _)| *at);
-        let entries = self.wakes.range((PENDING_NS, first)..).map(|(_, at)| &self.pieces[at]);
-        entries
-            .filter(move |entry| entry.piece.end() > sequence)
-            .filter_map(|entry| Some((entry.piece, entry.dead_letter_reason?)))
+        self.after(PENDING, sequence).filter_map(|it| Some((it.piece, it.dead_letter_reason?)))
     }
 
     /// Removes and returns the entry with the earliest check, if it is due.
     pub(crate) fn take_first(&mut self, now_ns: u64) -> Option<DelayedPiece> {
-        let (wake_ns, sequence) = *self.wakes.first()?;
-        (wake_ns <= now_ns).then(|| self.take_out(sequence)).flatten()
+        let due =
+            self.tables.iter().find(|it| it.earliest_time().is_some_and(|ns| ns <= now_ns))?;
+        self.take_out(due.earliest()?)
     }
 
     /// Removes and returns some of the messages that become dead letters at the next take.
     pub(crate) fn take_overdue(&mut self) -> Option<Piece> {
-        let (_, sequence) = *self.wakes.range((OVERDUE_NS, 0)..(PENDING_NS, 0)).next()?;
-        self.take_out(sequence).map(|entry| entry.piece)
+        self.take_out(self.tables[OVERDUE].earliest()?).map(|entry| entry.piece)
     }
 
     /// Removes and returns a message, if it would become a dead letter at the next take.
     pub(crate) fn remove_overdue(&mut self, segments: &Segments, sequence: u64) -> Option<Piece> {
-        self.pieces.range(..=sequence).next_back().filter(|(_, it)| it.due_ns == OVERDUE_NS)?;
+        self.find_in(OVERDUE, sequence)?;
         self.remove(segments, sequence)
     }
 
     /// Returns the reason if a message waits here to become a dead letter.
     pub fn dead_letter_reason(&self, sequence: u64) -> Option<Reason> {
-        let (_, entry) = self.pieces.range(..=sequence).next_back()?;
-        entry.dead_letter_reason.filter(|_| sequence < entry.piece.end())
+        self.find(sequence)?.dead_letter_reason
     }
 
     /// Removes and returns one message.
     pub fn remove(&mut self, segments: &Segments, sequence: u64) -> Option<Piece> {
-        let (first, entry) = self.pieces.range(..=sequence).next_back()?;
-        if sequence - first >= u64::from(entry.piece.count) {
-            return None;
-        }
-        let entry = self.take_out(*first).expect("it was found a moment ago");
-        let (mut rest, segment) = (entry.piece, &segments[entry.piece.segment]);
-        let before = (sequence - rest.sequence) as u32;
-        if before > 0 {
-            let piece = rest.split_front(before, segment.span(rest.offset, before));
+        self.remove_some(segments, sequence, 1)
+    }
+
+    /// Removes and returns adjacent messages from a sequence on, at most `most`.
+    pub fn remove_some(&mut self, segments: &Segments, sequence: u64, most: u32) -> Option<Piece> {
+        let entry = self.take_out(self.find(sequence)?.piece.sequence)?;
+        let mut rest = entry.piece;
+        let front = segments.split(&mut rest, sequence);
+        let found = segments.split(&mut rest, sequence + u64::from(most));
+        for piece in [front, rest].into_iter().filter(|piece| piece.count > 0) {
             self.insert(DelayedPiece { piece, ..entry });
-        }
-        let found = rest.split_front(1, segment.span(rest.offset, 1));
-        if rest.count > 0 {
-            self.insert(DelayedPiece { piece: rest, ..entry });
         }
         Some(found)
     }
 
-    /// Returns all pieces in order. Each comes with the time at which its delay is over, whether
-    /// its messages may expire before that, and the reason if they become dead letters at that
-    /// time.
-    pub fn entries(&self) -> impl Iterator<Item = (Piece, (u64, bool, Option<Reason>))> {
-        self.pieces.values().map(|entry| {
-            let may_expire = entry.wake_ns < entry.due_ns;
-            (entry.piece, (entry.due_ns, may_expire, entry.dead_letter_reason))
-        })
-    }
-
-    /// Returns the pieces whose letters are not pending.
+    /// Returns the pieces whose letters are not pending, in order.
     pub fn unended(&self) -> impl Iterator<Item = Piece> {
-        self.pieces.values().filter(|it| it.due_ns != PENDING_NS).map(|it| it.piece)
+        self.from(0).filter(|(_, due_ns)| *due_ns != PENDING_NS).map(|(piece, _)| piece)
     }
 
     /// Returns the pieces that end after `sequence`, in order, each with the time at which its
     /// delay is over.
-    pub fn from(&self, sequence: u64) -> impl Iterator<Item = (&Piece, u64)> {
-        let first = self.pieces.range(..=sequence).next_back().map_or(sequence, |(at, _)| *at);
-        let ends = |piece: &Piece| piece.sequence + u64::from(piece.count);
-        self.pieces
-            .range(first..)
-            .map(|(_, entry)| (&entry.piece, entry.due_ns))
-            .filter(move |(piece, _)| ends(piece) > sequence)
+    pub fn from(&self, sequence: u64) -> impl Iterator<Item = (Piece, u64)> {
+        let of = |table| self.after(table, sequence).map(|entry| (entry.piece, entry.due_ns));
+        merged(of(TIMED), merged(of(OVERDUE), of(PENDING), |it| it.0.sequence), |it| it.0.sequence)
     }
 }
 
 impl Table for Delayed {
     fn free_some(&mut self) -> bool {
-        // `wakes` has as many entries as `pieces`.
-        for _ in 0..ENTRIES {
-            self.wakes.pop_first();
-        }
-        self.pieces.free_some()
+        self.tables.iter_mut().any(Table::free_some)
     }
 }
 

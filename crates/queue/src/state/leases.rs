@@ -6,6 +6,7 @@
 mod consumers;
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use ringway_protocol::LeaseId;
 use ringway_protocol::request::Settle;
@@ -13,6 +14,7 @@ use ringway_protocol::request::Settle;
 pub use self::consumers::{Consumer, Late};
 pub(crate) use self::consumers::{Consumers, LeasesByConsumer, Meanwhile};
 use super::ending::Ending;
+use super::reserve::Reserve;
 use crate::clock::Now;
 use crate::containers::bits::{alike, fill, has};
 use crate::containers::ids::Ids;
@@ -355,6 +357,9 @@ pub(crate) struct Leases {
     /// The number of leases, and its limit for the shard.
     count: Tally,
     active_max: usize,
+    /// The messages of these leases, without the first one of each.
+    pub further: Tally,
+    pub reserve: Rc<Reserve>,
     spares: Vec<Rarely<Many>>,
     spare_pieces: usize,
     /// A consumer whose lease has expired recently. It is stored here until the shard reports it.
@@ -383,6 +388,8 @@ impl Leases {
             slots,
             count,
             active_max,
+            further: Tally::default(),
+            reserve: Rc::default(),
             spares,
             spare_pieces: 0,
             late,
@@ -408,6 +415,18 @@ impl Leases {
         self.count.total() >= self.active_max
     }
 
+    /// Returns the number of messages in the leases of the shard, settled ones included.
+    #[inline]
+    pub fn messages(&self) -> usize {
+        self.count.total() + self.further.total()
+    }
+
+    /// Returns true if the retries of further messages may have no room.
+    #[inline]
+    pub fn lack_room(&self) -> bool {
+        self.messages() >= self.reserve.room.get()
+    }
+
     /// Returns how many more leases the shard may have.
     pub fn room(&self) -> usize {
         self.active_max.saturating_sub(self.count.total())
@@ -426,6 +445,9 @@ impl Leases {
     ) -> (LeaseId, u32) {
         self.count_granted(terms.consumer, 1);
         let (id, slot) = self.link(terms, list, pieces[0], messages, wheel);
+        if messages > 1 {
+            self.further.add(messages as usize - 1);
+        }
         if pieces.len() > 1 || messages > 64 {
             self.note_many(slot, pieces);
         }
@@ -545,6 +567,7 @@ impl Leases {
         let Lease { consumer, messages, .. } = self.slots[slot];
         self.unlink(slot, list);
         if messages > 1 {
+            self.further.subtract(messages as usize - 1);
             self.forget_many(slot);
         }
         self.count_ended(consumer, 1);

@@ -11,6 +11,7 @@ use crate::containers::tally::Total;
 use crate::limits::SPARE_BUFFER_BYTES_MAX;
 use crate::log::journal::Journal;
 use crate::state::leases::LeasesByConsumer;
+use crate::state::reserve::Reserve;
 use crate::state::waits::HeldByAsker;
 use crate::store::Store;
 
@@ -22,6 +23,8 @@ pub(crate) struct Shared {
     pub first_partition: Option<usize>,
     pub queues: Total,
     leases: Total,
+    further_leased: Total,
+    reserve: Rc<Reserve>,
     leases_by_consumer: LeasesByConsumer,
     takes: Total,
     subscriptions: Total,
@@ -44,6 +47,8 @@ impl Store {
         }
         self.catalog.count.join(&shard.queues);
         self.leases.join(&shard.leases, &shard.leases_by_consumer);
+        self.leases.further.join(&shard.further_leased);
+        self.leases.reserve = shard.reserve.clone();
         self.waits.join(&shard.takes, &shard.held_by_asker);
         self.subscriptions.count.join(&shard.subscriptions);
         self.held_puts.join(&shard.held);

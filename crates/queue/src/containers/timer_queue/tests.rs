@@ -233,24 +233,34 @@ fn a_time_without_end_never_comes_and_does_not_overflow() {
 fn memory_is_small_and_goes_back() {
     let mut timer_queue = TimerQueue::new(0);
     assert!(
-        timer_queue.bytes() < 1 << 10,
+        timer_queue.heap_bytes() < 1 << 10,
         "an empty timer queue has {} bytes",
-        timer_queue.bytes()
+        timer_queue.heap_bytes()
     );
     (0..100).for_each(|n| timer_queue.insert(n * SECOND_NS, n));
-    assert!(timer_queue.bytes() < 64 << 10, "a hundred entries have {} bytes", timer_queue.bytes());
+    assert!(
+        timer_queue.heap_bytes() < 64 << 10,
+        "a hundred entries have {} bytes",
+        timer_queue.heap_bytes()
+    );
     let count = 500_000;
     (0..count).for_each(|n| timer_queue.insert(n * (DAY_NS / count), n));
-    let each = timer_queue.bytes() as f64 / timer_queue.len() as f64;
+    let each = timer_queue.heap_bytes() as f64 / timer_queue.len() as f64;
     assert!(each < 19.0, "{each} bytes an entry");
     // The chunks of a hundred slots are only partly empty. Apart from them, the memory follows the
     // number of entries.
     while timer_queue.len() > count as usize / 2 {
         timer_queue.expire(DAY_NS, &mut 1_000_000);
     }
-    assert!(timer_queue.bytes() < 16 * timer_queue.len() + (3 << 20));
+    assert!(timer_queue.heap_bytes() < 16 * timer_queue.len() + (3 << 20));
     while timer_queue.expire(DAY_NS, &mut 1_000_000).is_some() {}
-    assert!(timer_queue.bytes() < 500 << 10, "an emptied one has {} bytes", timer_queue.bytes());
+    assert!(
+        timer_queue.heap_bytes() < 500 << 10,
+        "an emptied one has {} bytes",
+        timer_queue.heap_bytes()
+    );
+    timer_queue.shrink();
+    assert_eq!(timer_queue.heap_bytes(), 0);
 }
 
 #[test]
@@ -260,7 +270,7 @@ fn what_a_sweep_takes_out_frees_its_memory() {
     let mut sweep = Sweep::default();
     while !timer_queue.sweep(&mut sweep, &mut 1_000, |number| number % 100 == 0) {}
     assert_eq!(timer_queue.len(), 5_000);
-    assert!(timer_queue.bytes() < 1 << 20, "{} bytes", timer_queue.bytes());
+    assert!(timer_queue.heap_bytes() < 1 << 20, "{} bytes", timer_queue.heap_bytes());
     let left: Vec<_> =
         std::iter::from_fn(|| timer_queue.expire(2 * DAY_NS, &mut 1_000_000)).collect();
     assert!(left.iter().map(|(_, number)| *number).eq((0..5_000).map(|n| 100 * n)));
@@ -290,7 +300,7 @@ fn ten_million_entries() {
             );
         }
         let insert = begun.elapsed();
-        let each = timer_queue.bytes() as f64 / COUNT as f64;
+        let each = timer_queue.heap_bytes() as f64 / COUNT as f64;
         let (mut now_ns, mut sum) = (0, 0);
         let mut calls = hdrhistogram::Histogram::<u64>::new(3).expect("three digits");
         let begun = Instant::now();
@@ -315,7 +325,7 @@ fn ten_million_entries() {
             calls.len(),
             calls.value_at_quantile(0.9999) as f64 / 1e3,
             calls.max() as f64 / 1e3,
-            timer_queue.bytes() >> 10,
+            timer_queue.heap_bytes() >> 10,
         );
         assert_eq!(sum, COUNT * (COUNT - 1) / 2, "each entry came once");
         assert!(each <= 17.5, "{each} bytes an entry");

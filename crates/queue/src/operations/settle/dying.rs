@@ -74,13 +74,8 @@ impl Store {
                 piece = rest;
                 continue;
             }
-            let key = (self.catalog.at(slot).id, group, message.sequence);
-            let told = self.callers.told.remove(&key);
-            match self.send_dead_letters(slot, &[group], &message, reason, told.as_ref(), now) {
-                Err(_) => {
-                    self.callers.told.extend(told.map(|error| (key, error)));
-                    self.keep_pending(holder, message, reason, claimed, now);
-                }
+            match self.send_told(holder, &message, reason, now) {
+                Err(_) => self.keep_pending(holder, message, reason, claimed, now),
                 Ok(()) if reason == Reason::Expired => {
                     self.catalog.at_mut(slot).groups.at_mut(group).counters.expired += 1;
                     self.end(holder, &message, claimed, Ending::Withdrawn);
@@ -89,6 +84,21 @@ impl Store {
             }
             piece = rest;
         }
+    }
+
+    /// Sends the letter of a message with its error, which is kept if the letter is refused.
+    pub(super) fn send_told(
+        &mut self,
+        GroupSlot { slot, group }: GroupSlot,
+        one: &Piece,
+        reason: Reason,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let key = (self.catalog.at(slot).id, group, one.sequence);
+        let error = self.callers.told.get(&key).cloned();
+        self.send_dead_letters(slot, &[group], one, reason, error.as_ref(), now)?;
+        self.callers.told.remove(&key);
+        Ok(())
     }
 
     pub(crate) fn has_id(&self, one: &Piece) -> bool {
@@ -110,7 +120,7 @@ impl Store {
         if !queue.has_headers || !queue.answers(holder.group) {
             return true;
         }
-        if !self.callers.told.contains_key(&key) && self.tell_caller(holder, one, reason) {
+        if self.callers.told.get(&key).is_none() && self.tell_caller(holder, one, reason) {
             self.delay_dead_letter(holder, *one, reason, deadline_ns(now.ns, REFUSED_MS));
             return false;
         }
@@ -307,7 +317,9 @@ impl Store {
             return;
         }
         let Some((piece, reason)) = self.take_condemned(message) else { return };
-        self.callers.told.entry(message).or_default();
+        if self.callers.told.get(&message).is_none() {
+            self.callers.told.insert(message, LastError::default());
+        }
         self.dead_letter(GroupSlot { slot: id.slot() as u32, group }, piece, reason, true, now);
         self.catalog.at(id.slot() as u32).check();
         self.stir(id, now.ns);

@@ -7,7 +7,7 @@ use ringway_protocol::Code;
 
 use super::returning::{LOADED_MS, NO_ROOM_MS, PUT_OFF_MS, REFUSED_MS};
 use crate::clock::{Now, deadline_ns};
-use crate::limits::STORED_ERRORS_MAX;
+use crate::limits::{PENDING_ERRORS_BYTES_MAX, PENDING_ERRORS_BYTES_MIN, STORED_ERRORS_MAX};
 use crate::log::changes::Change;
 use crate::log::changes::job::PENDING;
 use crate::log::dead_letter::{LastError, Reason};
@@ -119,12 +119,32 @@ impl Store {
             }
         }
         self.delay_dead_letter(holder, piece, reason, PENDING_NS);
-        let (id, changes) = (self.catalog.at(holder.slot).id, &mut self.segments.changes);
-        if self.callers.told.len() <= STORED_ERRORS_MAX && changes.journal.has_room() {
-            let messages = (id, holder.group, piece.sequence)..(id, holder.group, piece.end());
-            for change in self.callers.told.range(messages).filter_map(explained) {
-                changes.record(|| change);
+        self.keep_errors(holder, &piece);
+    }
+
+    /// Keeps the errors of letters that have become pending, as far as memory and disk allow.
+    fn keep_errors(&mut self, GroupSlot { slot, group }: GroupSlot, piece: &Piece) {
+        let (told, changes) = (&mut self.callers.told, &mut self.segments.changes);
+        let bytes_max =
+            self.shortage.map_or(PENDING_ERRORS_BYTES_MAX, |_| PENDING_ERRORS_BYTES_MIN);
+        let has_room = changes.journal.has_room() && changes.is_stored(slot);
+        let (id, mut from) = (self.catalog.at(slot).id, piece.sequence);
+        while let Some(message) = told.first_in(id, group, from..piece.end()) {
+            told.limit(message, bytes_max);
+            if has_room && told.stored() < STORED_ERRORS_MAX {
+                told.store(&message).into_iter().for_each(|change| changes.record(|| change));
             }
+            from = message.2 + 1;
+        }
+    }
+
+    /// Forgets the errors of a group's oldest messages if these have ended without a letter.
+    pub(super) fn forget_dropped_errors(&mut self, GroupSlot { slot, group }: GroupSlot) {
+        let queue = self.catalog.at(slot);
+        while let Some(message) = self.callers.told.first_in(queue.id, group, 0..u64::MAX)
+            && queue.message(&self.segments, message.2).is_none()
+        {
+            self.callers.told.remove(&message);
         }
     }
 
@@ -134,22 +154,22 @@ impl Store {
         queue: &'a Queue,
         group: usize,
     ) -> impl Iterator<Item = Change<'a>> {
-        let errors = self.callers.told.range((queue.id, group, 0)..=(queue.id, group, u64::MAX));
-        let errors = errors.filter(move |(it, _)| queue.groups.at(group).is_pending(it.2));
-        errors.filter_map(explained).take(STORED_ERRORS_MAX)
+        let errors = self.callers.told.changes(queue.id, group);
+        errors.filter(move |it| queue.groups.at(group).is_pending(it.0)).map(|it| it.1)
     }
 
     /// Applies an `Explained`.
     pub(crate) fn explain_again(&mut self, message: Condemned, error: LastError) {
         self.callers.told.insert(message, error);
-        if self.callers.told.len().is_multiple_of(2 * STORED_ERRORS_MAX) {
+        self.callers.told.store(&message);
+        if self.callers.told.stored().is_multiple_of(2 * STORED_ERRORS_MAX) {
             self.forget_stale_errors();
         }
     }
 
     /// Forgets the errors of messages whose letters are no longer pending, in a store that follows.
     pub(crate) fn forget_stale_errors(&mut self) {
-        self.callers.told.retain(|(id, group, sequence), _| {
+        self.callers.told.retain(|(id, group, sequence)| {
             let group = self.catalog.get(*id).ok().and_then(|queue| queue.groups.get(*group));
             group.is_some_and(|group| group.is_pending(*sequence))
         });
@@ -181,10 +201,7 @@ impl Store {
             (*left, self.dead_letters_left) = (*left - 1, self.dead_letters_left - 1);
             let one = self.segments.split(&mut piece, first + 1);
             let key = (self.catalog.at(slot).id, group, first);
-            let error = self.callers.told.remove(&key);
-            let Err(why) =
-                self.send_dead_letters(slot, &[group], &one, reason, error.as_ref(), now)
-            else {
+            let Err(why) = self.send_told(holder, &one, reason, now) else {
                 let (one, _) = self.take_condemned(key).expect("it is pending");
                 match reason {
                     Reason::Expired => self.end(holder, &one, true, Ending::Withdrawn),
@@ -195,7 +212,6 @@ impl Store {
                 }
                 continue;
             };
-            self.callers.told.extend(error.map(|error| (key, error)));
             if why.code != Code::TooLarge {
                 break REFUSED_MS;
             }
@@ -207,13 +223,6 @@ impl Store {
             delayed.retry_from = 0;
         }
     }
-}
-
-/// Returns the change that stores an error, unless the error is empty.
-fn explained<'a>((message, last): (&Condemned, &'a LastError)) -> Option<Change<'a>> {
-    let (queue, group, sequence) = (message.0.slot() as u32, message.1 as u16, message.2);
-    let (error, traceback) = (last.sentence(), last.traceback());
-    (!error.is_empty()).then_some(Change::Explained { queue, group, sequence, error, traceback })
 }
 
 impl Queue {

@@ -291,7 +291,7 @@ impl Store {
                 wake_ns = expiry_ns.map_or(due_ns, |ns| due_ns.min(ns));
             }
             let entry = DelayedPiece { piece, due_ns, wake_ns, dead_letter_reason: None };
-            self.delayed_of(GroupSlot { slot, group }).insert(entry);
+            self.add_delayed(GroupSlot { slot, group }, entry);
         }
         self.arm_delayed(GroupSlot { slot, group });
     }
@@ -313,8 +313,14 @@ impl Store {
         });
         let entry =
             DelayedPiece { piece, due_ns, wake_ns: due_ns, dead_letter_reason: Some(reason) };
-        self.delayed_of(holder).insert(entry);
+        self.add_delayed(holder, entry);
         self.arm_delayed(holder);
+    }
+
+    fn add_delayed(&mut self, holder: GroupSlot, entry: DelayedPiece) {
+        if self.delayed_of(holder).insert(entry) {
+            self.leases.reserve.count_pieces(1);
+        }
     }
 
     /// Arms the group's timer for the earliest check of its delayed messages.
@@ -350,11 +356,11 @@ impl Store {
                 break;
             };
             *left = left.saturating_sub(piece.count);
+            self.leases.reserve.count_pieces(-1);
             if dead_letter_reason.is_some() && self.segments.changes.lacks_last_room(slot) {
                 // The log has the first attempt, and needs no change for each further one.
                 let wake_ns = deadline_ns(now.ns, NO_ROOM_MS);
-                self.delayed_of(GroupSlot { slot, group })
-                    .insert(DelayedPiece { wake_ns, ..entry });
+                self.add_delayed(GroupSlot { slot, group }, DelayedPiece { wake_ns, ..entry });
             } else if let Some(reason) = dead_letter_reason {
                 self.dead_letter(GroupSlot { slot, group }, piece, reason, true, now);
             } else if due_ns <= now.ns {
@@ -366,6 +372,7 @@ impl Store {
             }
         }
         self.arm_delayed(GroupSlot { slot, group });
+        self.forget_dropped_errors(GroupSlot { slot, group });
         let queue = self.catalog.at_mut(slot);
         let id = queue.id;
         queue.check();
@@ -381,8 +388,9 @@ impl Store {
     /// Records that a group is done with all of its delayed messages.
     pub(crate) fn end_delayed(&mut self, GroupSlot { slot, group }: GroupSlot) {
         let Some(delayed) = self.take_delayed(GroupSlot { slot, group }) else { return };
-        for entry in delayed.pieces.into_values() {
-            self.end(GroupSlot { slot, group }, &entry.piece, true, Ending::GroupDeleted);
+        self.callers.told.remove_all(self.catalog.at(slot).id, group, 0..u64::MAX);
+        for (piece, _) in delayed.from(0) {
+            self.end(GroupSlot { slot, group }, &piece, true, Ending::GroupDeleted);
         }
     }
 

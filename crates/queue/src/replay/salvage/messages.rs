@@ -8,6 +8,7 @@ use crate::clock::Now;
 use crate::containers::slab::NIL;
 use crate::log::cache::{Key, StoredRun};
 use crate::log::changes::Change;
+use crate::log::changes::returned::unpack;
 use crate::log::changes::series::Counted;
 use crate::log::logs::{LOGS, SCHEDULED, priority_of};
 use crate::log::piece::Piece;
@@ -137,6 +138,11 @@ impl Salvage {
             | Change::Received { .. }
             | Change::Explained { .. }
             | Change::Begun { .. } => {}
+            Change::Returned { queue, group, rows } => {
+                for change in unpack(queue, group, rows).unwrap_or_default() {
+                    self.adapt_messages(change);
+                }
+            }
             Change::Ready { queue, group, messages }
             | Change::Delayed { queue, group, messages, .. }
             | Change::Condemned { queue, group, messages, .. } => {

@@ -9,7 +9,7 @@
 mod contests;
 mod together;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use ringway_memory::prefetch;
 
@@ -17,6 +17,7 @@ use self::contests::Contests;
 use self::together::Picked;
 use super::limits::Tenants;
 use crate::containers::names::Names;
+use crate::containers::packed::{Packed, Row};
 use crate::containers::slab::{NIL, Slab};
 use crate::limits::PLANNED_RUNS_MAX;
 use crate::log::cursor::Cursor;
@@ -80,7 +81,7 @@ struct Priority {
     appended: usize,
     later: Slab<Entry>,
     /// The messages that have returned, by their subqueue and sequence.
-    returned: BTreeMap<(u32, u64), Entry>,
+    returned: Packed<(u32, Entry), 4>,
     /// No message from this sequence on has an entry yet.
     listed_until: u64,
 }
@@ -124,6 +125,25 @@ impl Entry {
     /// No record has 0 bytes.
     const NONE: Self =
         Self { sequence: u64::MAX, offset: 0, bytes: 0, place: Place::UNKNOWN, next: NIL };
+}
+
+/// The entry of a message that has returned, with its subqueue.
+impl Row<4> for (u32, Entry) {
+    type Key = (u32, u64);
+
+    #[inline(always)]
+    fn key(column: impl Fn(usize) -> u64) -> (u32, u64) {
+        (column(0) as u32, column(1))
+    }
+
+    fn to_columns(&self) -> [u64; 4] {
+        let (slot, Entry { sequence, offset, bytes, .. }) = *self;
+        [slot.into(), sequence, offset.into(), bytes.into()]
+    }
+
+    fn from_columns([slot, sequence, offset, bytes]: [u64; 4]) -> Self {
+        (slot as u32, Entry { sequence, offset: offset as u32, bytes: bytes as u32, ..Entry::NONE })
+    }
 }
 
 impl Subqueues {
@@ -336,7 +356,7 @@ impl Turns<'_> {
     ) -> bool {
         while selection.wants_more(limits) {
             let Some(slot) = self.next_subqueue() else { break };
-            let Entry { sequence, offset, bytes, place, .. } = *self.order.first(slot);
+            let Entry { sequence, offset, bytes, place, .. } = self.order.first(slot);
             let at_place = self.ready.segment_at(place, sequence);
             let Some(segment) = at_place.or_else(|| self.ready.segment_of(sequence)) else {
                 *self.skipped += 1;
@@ -450,7 +470,7 @@ impl Priority {
     }
 
     fn returned_of(&self, slot: u32) -> impl Iterator<Item = Entry> + '_ {
-        self.returned.range((slot, 0)..=(slot, u64::MAX)).map(|(_, entry)| *entry)
+        self.returned.iter_from((slot, 0)).take_while(move |it| it.0 == slot).map(|it| it.1)
     }
 
     /// Removes the first entry of the first subqueue. If the subqueue has more, `place` gives it a
@@ -485,7 +505,7 @@ impl Priority {
 
     #[inline(never)]
     fn remove_returned(&mut self, slot: u32, sequence: u64) -> bool {
-        let was_there = self.returned.remove(&(slot, sequence)).is_some();
+        let was_there = self.returned.remove((slot, sequence)).is_some();
         let has_more = self.returned_of(slot).next().is_some();
         self.subqueues[slot as usize].has_returned = has_more;
         was_there
@@ -538,21 +558,21 @@ impl Priority {
 
     /// Adds any message.
     fn insert(&mut self, slot: u32, entry: Entry) {
-        self.returned.insert((slot, entry.sequence), entry);
+        self.returned.insert((slot, entry));
         self.subqueues[slot as usize].has_returned = true;
     }
 
     /// Returns the entry of the oldest message of a subqueue.
     #[inline(always)]
-    fn first(&self, slot: u32) -> &Entry {
+    fn first(&self, slot: u32) -> Entry {
         let subqueue = &self.subqueues[slot as usize];
-        if subqueue.has_returned { self.oldest(slot) } else { &subqueue.first }
+        if subqueue.has_returned { self.oldest(slot) } else { subqueue.first }
     }
 
     #[inline(never)]
-    fn oldest(&self, slot: u32) -> &Entry {
-        let first = &self.subqueues[slot as usize].first;
-        let (_, returned) = self.returned.range((slot, 0)..).next().expect("it has one");
+    fn oldest(&self, slot: u32) -> Entry {
+        let first = self.subqueues[slot as usize].first;
+        let returned = self.returned_of(slot).next().expect("it has one");
         if returned.sequence <= first.sequence { returned } else { first }
     }
 }

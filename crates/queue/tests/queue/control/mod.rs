@@ -6,6 +6,7 @@ mod jobs;
 mod limits;
 mod random;
 mod restored;
+mod retries;
 mod schedules;
 mod weights;
 

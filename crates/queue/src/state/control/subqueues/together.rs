@@ -103,7 +103,7 @@ impl Turns<'_> {
     ) -> bool {
         let (slot, mut count, mut has_room) = (self.order.turns[0], before, true);
         while count < quota.most && !self.order.is_empty(slot) {
-            let entry = *self.order.first(slot);
+            let entry = self.order.first(slot);
             has_room = left.messages_max > 0
                 && entry.bytes <= left.bytes_max
                 && *self.skipped < SKIPPED_PER_CALL_MAX;
