@@ -477,6 +477,10 @@ fn describe(loss: &Loss) -> (String, Value) {
             format!("lost: the schedule {name:?} of {queue}"),
             json!({ "what": "schedule", "queue": queue, "name": name }),
         ),
+        Loss::Outcome { queue, id } => (
+            format!("lost: the result or the errors of the job {id:?} of {queue}"),
+            json!({ "what": "outcome", "queue": queue, "id": id }),
+        ),
         Loss::Instance { queue, id } => (
             format!("lost: the instance {id:?} of {queue}"),
             json!({ "what": "instance", "queue": queue, "id": id }),

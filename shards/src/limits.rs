@@ -101,8 +101,18 @@ pub const COPIED_CHECKPOINT_DIVISOR: u64 = 16;
 pub const PARITY_BYTES: usize = 68 << 10;
 /// Bytes of old payloads that are verified each half second.
 pub const VERIFIED_PER_STEP_BYTES: u64 = 4 << 20;
-/// While memory is short, the outcomes, results and errors of jobs may use this fraction of it.
+/// While memory is short, errors and progress of unfinished jobs may use this fraction of it.
 pub const JOBS_DIVISOR: u64 = 8;
+/// History is forgotten while more of the memory budget is used, in percent.
+pub const HISTORY_YIELDS_PERCENT: u64 = 75;
+const _: () = assert!(HISTORY_YIELDS_PERCENT < SHED_GROWTH_PERCENT - SHED_AGAIN_PERCENT);
+/// History may have this fraction of the memory and of the disk at most. The rest is for bursts,
+/// which come faster than forgotten history frees its room.
+pub const HISTORY_DIVISOR: u64 = 2;
+/// It always keeps this fraction, so that clients can fetch the latest results.
+pub const HISTORY_KEPT_DIVISOR: u64 = 64;
+/// The least and the most bytes for which that holds on the disk.
+pub const HISTORY_KEPT_DISK_BYTES: [u64; 2] = [256 << 10, 16 << 20];
 /// The payloads of stored queues may use this fraction of the memory budget.
 pub const CACHE_DIVISOR: u64 = 4;
 /// Bytes of such payloads that a shard keeps at most. Memory that is used again needs no page

@@ -10,6 +10,7 @@ mod closing;
 mod driving;
 mod growth;
 mod handoffs;
+mod history;
 mod loading;
 mod memory;
 mod parts;
@@ -146,14 +147,11 @@ pub struct Shard<W: World> {
     pub(crate) spare_inboxes: Vec<Vec<u8>>,
     /// When the inboxes may be counted again, while the memory budget is exceeded.
     count_inboxes_ns: u64,
-    /// When outcomes of jobs are next forgotten, while memory is short.
-    forget_jobs_ns: u64,
+    history: history::Fitting,
     /// When the stores are next told the room for retries.
     admit_takes_ns: u64,
     /// When the memory for the next checkpoint is estimated again, and the last estimate.
     reserve: (u64, u64),
-    /// On a full disk: the bytes of its outcomes, and whether their loss is logged.
-    outcomes: (u64, bool),
     /// Reused buffers for the decrypted and the encrypted bytes of one TLS connection at a time.
     pub(crate) decrypted: Vec<u8>,
     pub(crate) encrypted: Vec<u8>,
@@ -231,10 +229,9 @@ impl<W: World> Shard<W> {
             stalled: VecDeque::new(),
             spare_inboxes: Vec::new(),
             count_inboxes_ns: 0,
-            forget_jobs_ns: 0,
+            history: history::Fitting::default(),
             admit_takes_ns: 0,
             reserve: (0, 0),
-            outcomes: (0, false),
             decrypted: Vec::new(),
             encrypted: Vec::new(),
             spare_outboxes: Vec::new(),

@@ -6,7 +6,9 @@
 //! more and more of the requests that need memory. Takes and acknowledgements free memory and are
 //! always served.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use crate::limits::{
     MEMORY_LOOK_NS, RELEASE_NS, SHED_AGAIN_PERCENT, SHED_CONNECTIONS_PERCENT, SHED_GROWTH_PERCENT,
@@ -61,6 +63,21 @@ pub struct Budget {
     stays_until_ns: AtomicU64,
     /// When the allocator should next return free memory to the system, while memory is short.
     release_at_ns: AtomicU64,
+    /// The history of each shard in memory and on the disk, and until when that counts.
+    histories: Mutex<BTreeMap<usize, (u64, [Held; 2])>>,
+}
+
+/// The bytes of the history of some queues, and of the largest one among them.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Held {
+    pub all: u64,
+    pub largest: u64,
+}
+
+impl Held {
+    pub fn join(&mut self, other: Self) {
+        (self.all, self.largest) = (self.all + other.all, self.largest.max(other.largest));
+    }
 }
 
 impl Budget {
@@ -68,7 +85,16 @@ impl Budget {
     pub fn new(bytes: u64) -> Self {
         let (used, reserved, shed, look_at_ns, stays_until_ns, release_at_ns) = Default::default();
         let bytes = AtomicU64::new(bytes.max(1));
-        Self { bytes, used, reserved, shed, look_at_ns, stays_until_ns, release_at_ns }
+        Self {
+            bytes,
+            used,
+            reserved,
+            shed,
+            look_at_ns,
+            stays_until_ns,
+            release_at_ns,
+            histories: Mutex::default(),
+        }
     }
 
     /// Changes the budget to so many bytes, at least 1. Shards notice this at their next reading.
@@ -95,6 +121,22 @@ impl Budget {
     pub(crate) fn reserve(&self, own: &mut u64, bytes: u64) {
         self.reserved
             .fetch_add(bytes.wrapping_sub(std::mem::replace(own, bytes)), Ordering::Relaxed);
+    }
+
+    /// Notes the history of a shard for some time from now on, and returns that of all shards.
+    pub(crate) fn share_history(
+        &self,
+        shard: usize,
+        own: [Held; 2],
+        time_ns: std::ops::Range<u64>,
+    ) -> [Held; 2] {
+        let mut histories = self.histories.lock().unwrap_or_else(PoisonError::into_inner);
+        histories.insert(shard, (time_ns.end, own));
+        let mut sums = [Held::default(); 2];
+        for (_, held) in histories.values().filter(|(until_ns, _)| *until_ns > time_ns.start) {
+            sums.iter_mut().zip(held).for_each(|(sum, held)| sum.join(*held));
+        }
+        sums
     }
 
     /// The current step.

@@ -36,6 +36,9 @@ pub struct Refusals([Figure; Refusals::CODES]);
 impl Refusals {
     /// More than the highest number of a code.
     const CODES: usize = 64;
+    /// The place of [`ShardStats::forgotten_history`], which no code has. Hosts of all versions
+    /// exchange their figures by position, so there can be no further ones.
+    const FORGOTTEN: usize = Self::CODES - 1;
 
     /// Adds `number` requests. Only the owning shard may call this.
     #[inline]
@@ -50,7 +53,7 @@ impl Refusals {
 
     /// Returns the number of all refused requests.
     pub fn get(&self) -> u64 {
-        self.0.iter().map(Figure::get).sum()
+        self.0[..Self::FORGOTTEN].iter().map(Figure::get).sum()
     }
 }
 
@@ -202,6 +205,11 @@ pub struct ShardStats {
 }
 
 impl ShardStats {
+    /// Returns the number of finished jobs and instances that were forgotten for lack of room.
+    pub fn forgotten_history(&self) -> &Figure {
+        &self.refused.0[Refusals::FORGOTTEN]
+    }
+
     /// Returns every figure, always in the same order.
     #[rustfmt::skip]
     pub(crate) fn all(&self) -> impl Iterator<Item = &Figure> {

@@ -35,6 +35,7 @@ pub use self::containers::figure::Figure;
 pub use self::containers::rate::TokenBucket;
 pub use self::containers::{ids, varint, wheel};
 pub use self::jobs::attempts::AfterFailure;
+pub use self::jobs::history::HistoryBytes;
 pub use self::jobs::limits::NOT_SPREAD;
 pub use self::jobs::moves::Round;
 pub use self::jobs::schedules::MayRun;

@@ -133,7 +133,8 @@ pub const BLOB_POOL_BYTES_MAX: usize = 32 << 20;
 pub const SESSIONS_MAX: usize = 65_536;
 /// Finished jobs that a queue tracks. Beyond that, it forgets the oldest ones early.
 pub const OUTCOMES_MAX: usize = 16 << 20;
-/// Bytes of the results, errors and progress of a queue's jobs, beyond which it does the same.
+/// Bytes of the results, errors and progress of a queue's jobs in memory, beyond which it does the
+/// same.
 pub const JOB_NOTES_BYTES_MAX: usize = 256 << 20;
 /// Milliseconds for which a dead job is known after its letter has moved to another queue, where
 /// its own queue cannot see the letter end.

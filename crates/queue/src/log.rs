@@ -28,6 +28,7 @@ pub(crate) mod piece;
 pub(crate) mod readers;
 pub(crate) mod reading;
 pub(crate) mod ready;
+pub(crate) mod records;
 pub(crate) mod segment;
 pub(crate) mod segments;
 pub(crate) mod timers;

@@ -314,12 +314,12 @@ impl Stores {
         self.with_peer((shard, peer), |store| store.spare((shard, peer), now));
     }
 
-    /// Divides so many bytes among the queues that track jobs, as long as memory is short. Each
-    /// forgets some of its oldest outcomes if it has more.
-    pub fn limit_jobs(&mut self, bytes: usize) {
-        let queues: usize = self.iter().map(Store::tracking_queues).sum();
+    /// Frees the unused slots of jobs, and divides so many bytes among the queues for the errors
+    /// and the progress of their unfinished jobs. That limit holds while memory is short.
+    pub fn shrink_jobs(&mut self, bytes: usize) {
+        let queues: usize = self.iter().map(Store::queues_with_jobs).sum();
         if let Some(share) = bytes.checked_div(queues) {
-            self.iter_mut().for_each(|store| store.limit_jobs(share));
+            self.iter_mut().for_each(|store| store.shrink_jobs(share));
         }
     }
 

@@ -5,7 +5,7 @@ use ringway_protocol::bytes::{Append, Reader, text};
 use ringway_protocol::{Code, QueueId, Rejection};
 
 use crate::definition::Definition;
-use crate::task::{Stored, Task, Withdrawal};
+use crate::task::{Progress, Stored, Task, Withdrawal};
 
 /// Most messages of one step.
 pub const ITEMS_MAX: usize = 1_000;
@@ -137,6 +137,8 @@ pub struct Instance {
     /// The inputs and results that are not in memory, and whether they cannot be read.
     pub shed: Vec<Shed>,
     pub is_damaged: bool,
+    /// The number of its messages whose queues have not replied yet. This is not stored.
+    pub leaving: u32,
 }
 
 /// A part of an instance whose payload is only in the log of the server.
@@ -208,6 +210,7 @@ impl Instance {
             withdrawals: Vec::new(),
             shed: Vec::new(),
             is_damaged: false,
+            leaving: 0,
         }
     }
 
@@ -226,6 +229,7 @@ impl Instance {
             withdrawals: Vec::new(),
             shed: Vec::new(),
             is_damaged: false,
+            leaving: 0,
         }
     }
 
@@ -362,6 +366,12 @@ impl Instance {
         }
     }
 
+    /// Returns true if its end is in the queue of its caller.
+    pub fn has_answered(&self) -> bool {
+        let answer = self.steps.last().and_then(|step| step.tasks.first());
+        answer.is_some_and(|task| task.progress == Progress::Sent)
+    }
+
     /// Returns true if some message is not in its queue yet, or still has to leave it.
     pub fn has_unfinished_messages(&self) -> bool {
         !self.withdrawals.is_empty() || self.tasks().any(|(_, task)| task.progress.is_unsent())
@@ -412,7 +422,7 @@ mod tests {
             let message = Some(Stored { queue: QueueId(queue), sequence: 7 });
             let mut tasks = vec![Task::new(1, 5); 3];
             tasks[0].note_sent(message);
-            tasks[1].end(crate::task::Progress::Done, &[1; 16]);
+            tasks[1].end(Progress::Done, &[1; 16]);
             tasks[2].begin_wait((1, 0));
             let step = StepState { stage: Stage::Running, since_ms: 9, tasks };
             let withdrawals = [message, None].map(|it| Withdrawal::new((0, 1), 2, it)).into();

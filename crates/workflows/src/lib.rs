@@ -16,6 +16,8 @@
 //! | `messages` | the messages that steps become |
 //! | `arrived` | what the messages in the queue of a workflow mean |
 //! | `workflow` | all instances of one workflow |
+//! | `packed` | the index of finished instances that are only in the log |
+//! | `size` | the bytes that instances need |
 //! | `show` | describes instances to clients |
 
 #[cfg(feature = "engine")]
@@ -31,9 +33,13 @@ mod instance;
 #[cfg(feature = "engine")]
 mod messages;
 #[cfg(feature = "engine")]
+mod packed;
+#[cfg(feature = "engine")]
 mod results;
 #[cfg(feature = "engine")]
 mod show;
+#[cfg(feature = "engine")]
+mod size;
 #[cfg(feature = "engine")]
 mod task;
 #[cfg(feature = "engine")]
@@ -52,6 +58,10 @@ pub use definition::{DEFINITION_BYTES_MAX, Definition};
 pub use instance::{Origin, Shed, replace_queues};
 #[cfg(feature = "engine")]
 pub use messages::fingerprint;
+#[cfg(feature = "engine")]
+pub use packed::{RUN_BYTES, packed_ids};
+#[cfg(feature = "engine")]
+pub use size::{Size, tree_bytes};
 #[cfg(feature = "engine")]
 pub use task::{Stored, Trouble};
 #[cfg(feature = "engine")]

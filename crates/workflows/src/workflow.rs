@@ -9,9 +9,11 @@
 //! | `sending` | the messages of steps on their way into queues |
 //! | `inspecting` | withdraws messages, and finds out whether those of running steps still exist |
 //! | `restoring` | writes the state as changes, and restores it |
-//! | `shedding` | drops the payloads of finished instances from memory |
+//! | `history` | moves finished instances to the log, and forgets them |
+//! | `shedding` | drops the payloads of those that stay in memory |
 
 mod awaiting;
+mod history;
 mod inspecting;
 mod requests;
 mod restoring;
@@ -19,6 +21,7 @@ mod sending;
 mod shedding;
 mod starting;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
@@ -27,6 +30,7 @@ use ringway_protocol::bytes::Reader;
 use ringway_protocol::record::{CORRELATION, RUN};
 use ringway_protocol::{Code, QueueId, Record, Rejection};
 
+use self::history::PACKED_BYTES_MAX;
 use self::starting::{Beginning, origin_of};
 use crate::advance::{Now, Turn};
 use crate::arrived::{Arrived, Place};
@@ -34,11 +38,15 @@ use crate::attempts::NOT_NEEDED;
 use crate::definition::Definition;
 use crate::instance::{Caller, Instance, Origin, Part, Status};
 use crate::messages::run;
+use crate::packed::Packed;
 use crate::show::is_stuck;
+use crate::size::Size;
 use crate::task::{Progress, Stored};
 
 /// Milliseconds until an instance is looked at again that could not tell its end in time.
 const FORGET_AGAIN_MS: u64 = 60_000;
+/// Milliseconds until finished instances are packed for which the log had no room.
+const PACK_AGAIN_MS: u64 = 5;
 
 /// A change of a workflow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,6 +77,23 @@ pub enum Change<'a> {
         hash: u64,
         /// The bytes of its encoding.
         length: u32,
+    },
+    /// The log has records of finished instances. Only [`Workflow::write`] says this.
+    Records {
+        /// The position of the first one.
+        position: u64,
+        /// Their bytes.
+        length: u32,
+    },
+    /// Finished instances are only in their records from now on.
+    Packed {
+        /// Their rows in the index.
+        rows: &'a [u8],
+    },
+    /// The oldest packed instances were deleted.
+    Forgotten {
+        /// The position after their records.
+        below: u64,
     },
     /// An instance was deleted.
     Removed {
@@ -133,10 +158,19 @@ struct Marks {
     withdraws: bool,
     /// See [`Workflow::open_bytes`].
     open_bytes: u64,
+    size: Size,
+    /// If it cannot change any more: when it is deleted, and whether it can be packed.
+    ended: Option<(u64, bool)>,
 }
 
 impl Marks {
-    fn of(instance: &Instance) -> Self {
+    fn of(id: &str, instance: &Instance) -> Self {
+        let size = instance.size(id.len());
+        let has_ended = !instance.status.is_open() && !instance.has_unfinished_messages();
+        // A message that is on its way may still have to be withdrawn.
+        let is_packable = instance.leaving == 0
+            && instance.shed.is_empty()
+            && size.checkpoint <= PACKED_BYTES_MAX;
         let earlier =
             |known: Option<u64>, ms| known.into_iter().chain(Some(ms).filter(|ms| *ms > 0)).min();
         let mut marks = Self {
@@ -144,6 +178,8 @@ impl Marks {
             wake_ms: earlier(None, instance.forget_ms),
             is_watched: instance.status.is_open() || !instance.withdrawals.is_empty(),
             withdraws: instance.withdrawals.iter().any(|withdrawal| !withdrawal.is_asked),
+            size,
+            ended: has_ended.then_some((instance.forget_ms, is_packable)),
             ..Self::default()
         };
         let mut bytes = INSTANCE_BYTES + instance.input.len();
@@ -168,10 +204,25 @@ impl Marks {
 pub struct Workflow {
     /// Whether finished instances drop their payloads, because the recorded changes are stored.
     pub sheds: bool,
+    /// Whether they are packed instead, as far as possible.
+    pub packs: bool,
+    /// The record of the instance that the next request [reads](Workflow::read_by).
+    pub record: Option<Rc<[u8]>>,
     /// Whether all hosts can read the [`Origin`] of an instance. Otherwise instances have none.
     pub stores_origins: bool,
     versions: BTreeMap<u32, Version>,
     instances: BTreeMap<Rc<str>, Instance>,
+    /// The finished ones among them by their times: those that cannot be packed, and the others.
+    ended: [BTreeSet<(u64, Rc<str>)>; 2],
+    packed: Packed,
+    /// The position of the next record. No position is used twice.
+    next_position: u64,
+    /// The sizes of `instances`, of those in `ended`, and of `versions`.
+    size: Size,
+    ended_size: Size,
+    versions_size: Size,
+    /// Whether it only applies changes. Its instances have no marks then.
+    follows: bool,
     /// Instances with messages that are due.
     due: BTreeSet<Rc<str>>,
     /// Instances whose messages a queue has refused, by the name of the queue. They may have ended.
@@ -198,11 +249,18 @@ impl Workflow {
         self.open_bytes
     }
 
-    fn find(&self, id: &str) -> Result<(&Instance, &Definition), Refused> {
-        let instance = self.instances.get(id).ok_or_else(|| {
-            refused(Code::NoSuchInstance, format!("the workflow has no instance '{id}'"))
-        })?;
-        Ok((instance, self.definition(instance)))
+    /// Returns an instance. A packed one without its record counts as damaged.
+    fn find(&self, id: &str) -> Result<(Cow<'_, Instance>, &Definition), Refused> {
+        let unpacked = || {
+            let (row, record) = (self.packed.get(id)?, self.record.as_deref());
+            Some(Cow::Owned(record.and_then(Instance::unpack).unwrap_or_else(|| row.outline())))
+        };
+        let instance =
+            self.instances.get(id).map(Cow::Borrowed).or_else(unpacked).ok_or_else(|| {
+                refused(Code::NoSuchInstance, format!("the workflow has no instance '{id}'"))
+            })?;
+        let definition = self.definition(&instance);
+        Ok((instance, definition))
     }
 
     fn definition(&self, instance: &Instance) -> &Definition {
@@ -236,14 +294,14 @@ impl Workflow {
         let id = shared.clone();
         let definition = self.versions[&instance.version].definition.clone();
         let definition = definition.expect("a workflow in use has definitions");
-        let before = Marks::of(instance);
+        let before = Marks::of(&id, instance);
         let mut turn = Turn { definition: &definition, instance, now, changed: Vec::new() };
         let outcome = act(&mut turn);
         let mut changed = turn.changed;
         changed.sort_unstable();
         changed.dedup();
-        let after = Marks::of(instance);
-        if !changed.is_empty() || after != before {
+        let mut after = Marks::of(&id, instance);
+        if !changed.is_empty() || (Marks { size: before.size, ..after }) != before {
             self.awaited.note_change(&id, &definition, instance);
         }
         let mut bytes = Vec::with_capacity(if changed.is_empty() { 0 } else { USUAL_PART_BYTES });
@@ -254,8 +312,10 @@ impl Workflow {
                 record(Change::Part { id: &id, part: part.number(), bytes: &bytes });
             }
         }
-        if self.sheds {
+        let is_packed = self.packs && after.size.checkpoint <= PACKED_BYTES_MAX;
+        if self.sheds && after.ended.is_some() && !is_packed {
             instance.shed(&id);
+            after = Marks::of(&id, instance);
         }
         self.mark(&id, before, after);
         Some(outcome)
@@ -264,6 +324,15 @@ impl Workflow {
     /// Updates the tables after the marks of an instance have changed.
     fn mark(&mut self, id: &Rc<str>, before: Marks, after: Marks) {
         self.open_bytes = (self.open_bytes + after.open_bytes).saturating_sub(before.open_bytes);
+        self.size = self.size + after.size - before.size;
+        if let Some((at_ms, is_packable)) = before.ended {
+            self.ended[usize::from(is_packable)].remove(&(at_ms, id.clone()));
+            self.ended_size = self.ended_size - before.size;
+        }
+        if let Some((at_ms, is_packable)) = after.ended {
+            self.ended[usize::from(is_packable)].insert((at_ms, id.clone()));
+            self.ended_size = self.ended_size + after.size;
+        }
         if before.status != after.status {
             before.status.into_iter().for_each(|status| self.counts[status as usize] -= 1);
             after.status.into_iter().for_each(|status| self.counts[status as usize] += 1);
@@ -324,10 +393,13 @@ impl Workflow {
             Arrived::Nothing | Arrived::Start { .. } => return None,
             Arrived::Result(it, _) | Arrived::Failed(it, _) | Arrived::Ended(it, _) => it,
         };
-        let instance = self.instances.get(place.id)?;
-        let definition = self.versions[&instance.version].definition.as_ref()?;
+        let (version, owner) = match self.instances.get(place.id) {
+            Some(instance) => (instance.version, &*instance.origin().owner),
+            None => self.packed.get(place.id).map(|row| (row.version, row.owner))?,
+        };
+        let definition = self.versions[&version].definition.as_ref()?;
         let step = &definition.steps[definition.find(place.step)?];
-        Some((&instance.origin().owner, step.work.queue()))
+        Some((owner, step.work.queue()))
     }
 
     /// Follows a step that has returned from the dead letters to the place in the payload of
@@ -365,8 +437,9 @@ impl Workflow {
     }
 
     /// Returns the tenant, priority and owner of an instance.
-    pub fn origin(&self, id: &str) -> Option<&Origin> {
-        self.instances.get(id).map(Instance::origin)
+    pub fn origin(&self, id: &str) -> Option<Origin> {
+        let origin = self.instances.get(id).map(|it| it.origin().clone());
+        origin.or_else(|| self.packed.get(id).map(|row| row.origin()))
     }
 
     /// Cancels an instance. With `stops`, the steps that workers have begun are stopped too, also
@@ -383,7 +456,9 @@ impl Workflow {
             }
             is_cancelled
         });
-        is_cancelled == Some(true)
+        is_cancelled.unwrap_or_else(|| {
+            self.packed.get(id).is_some_and(|it| it.status() == Status::Cancelled)
+        })
     }
 
     /// Returns when time changes an instance next, in milliseconds of the monotonic clock. Since an
@@ -393,12 +468,14 @@ impl Workflow {
         let alarm =
             self.alarms.first().map(|(at_ms, _)| now.ms + at_ms.saturating_sub(now.wall_ms));
         let inspection = (!self.watched.is_empty()).then_some(self.inspection.0);
-        [wake, alarm, inspection].into_iter().flatten().min()
+        let packing = self.has_unpacked().then_some(now.ms + PACK_AGAIN_MS);
+        [wake, alarm, inspection, packing, self.packed.next_ms()].into_iter().flatten().min()
     }
 
     /// Ends waits and steps that take too long, and deletes instances that ended long ago: at most
     /// `most` instances in one call.
     pub fn wake(&mut self, most: usize, now: Now, record: Recorder<'_>) {
+        self.forget_due(most, now.ms, record);
         for _ in 0..most {
             let wake = self.wakes.first().filter(|(at_ms, _)| *at_ms <= now.ms);
             let alarm = self.alarms.first().filter(|(at_ms, _)| *at_ms <= now.wall_ms);
@@ -423,6 +500,7 @@ impl Workflow {
         let is_last = self.versions.last_key_value().is_some_and(|(last, _)| *last == version);
         if !is_last && self.versions.get(&version).is_some_and(|version| version.instances == 0) {
             self.versions.remove(&version);
+            self.count_versions();
             record(Change::Defined { version, text: "" });
         }
     }
@@ -430,21 +508,25 @@ impl Workflow {
     fn remove(&mut self, id: &Rc<str>, record: Recorder<'_>) {
         let Some(instance) = self.instances.remove(id) else { return };
         record(Change::Removed { id });
-        self.mark(id, Marks::of(&instance), Marks::default());
-        if let Some(version) = self.versions.get_mut(&instance.version) {
+        self.mark(id, Marks::of(id, &instance), Marks::default());
+        self.leave_version(instance.version, record);
+    }
+
+    fn leave_version(&mut self, number: u32, record: Recorder<'_>) {
+        if let Some(version) = self.versions.get_mut(&number) {
             version.instances -= 1;
         }
-        self.drop_version(instance.version, record);
+        self.drop_version(number, record);
     }
 
     /// Returns the number of instances.
     pub fn len(&self) -> usize {
-        self.instances.len()
+        self.instances.len() + self.packed.len()
     }
 
     /// Returns true if there are no instances.
     pub fn is_empty(&self) -> bool {
-        self.instances.is_empty()
+        self.len() == 0
     }
 
     /// Returns true if the workflow has a definition.
@@ -462,6 +544,8 @@ impl Workflow {
         self.due.pop_first();
         self.stuck.pop_first();
         self.refused.pop_first();
+        self.ended.iter_mut().for_each(|it| _ = it.pop_first());
+        self.packed.discard_some();
         self.instances.pop_first().is_some()
     }
 }

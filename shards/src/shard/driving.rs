@@ -79,6 +79,7 @@ impl<W: World> Shard<W> {
             self.log.as_ref().and_then(Log::next_deadline),
             self.loader.as_ref().and_then(|loader| loader.next_deadline()),
             self.next_look_while_stopping(),
+            self.history.next_deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }

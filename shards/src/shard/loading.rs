@@ -70,6 +70,7 @@ impl<W: World> Shard<W> {
         {
             let parked = self.performer.parked.remove(&want).unwrap_or_default();
             parked.iter().for_each(|parked| self.repeat(parked, is_read));
+            self.loader.iter().for_each(|loader| loader.cache().release_records());
             // Only now, or the next takes of a connection would pass its parked ones.
             parked.iter().for_each(|parked| self.continue_after(parked));
             if let Want::Instance(queue, id) = &want {

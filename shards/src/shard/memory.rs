@@ -4,10 +4,10 @@ use ringway_protocol::{Code, Rejection};
 
 use super::Shard;
 use crate::limits::{
-    JOBS_DIVISOR, MEMORY_LOOK_NS, RESERVE_LOOK_NS, RETRIES_PERCENT, SHED_GROWTH_PERCENT,
-    SMALL_REQUEST_BYTES, UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
+    MEMORY_LOOK_NS, RESERVE_LOOK_NS, RETRIES_PERCENT, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
+    UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
 };
-use crate::queue::{RetryRoom, Store};
+use crate::queue::RetryRoom;
 use crate::shedding::Shed;
 use crate::storage::log::Log;
 use crate::world::World;
@@ -23,7 +23,6 @@ impl<W: World> Shard<W> {
     pub(crate) fn watch_memory(&mut self) {
         if self.loader.is_some() && self.performer.now.ns >= self.reserve.0 {
             self.reserve_for_checkpoint();
-            self.fit_outcomes_to_disk();
         }
         let (budget, now_ns) = (&self.config.budget, self.performer.now.ns);
         if budget.is_due(now_ns) && budget.note(self.world.memory_bytes(), now_ns) {
@@ -44,20 +43,17 @@ impl<W: World> Shard<W> {
                 let groups = self.proposer.iter().flat_map(|proposer| proposer.archives());
                 groups.for_each(|(_, archive)| archive.drop_abstracts());
                 self.world.keep_little_free();
-                self.forget_jobs_ns = 0;
             }
         }
         if shed > Shed::Nothing {
-            if now_ns >= self.forget_jobs_ns {
-                self.forget_jobs_ns = now_ns + RESERVE_LOOK_NS;
-                let share = budget.bytes() / JOBS_DIVISOR / self.handoffs.local().len() as u64;
-                self.performer.stores.limit_jobs(share as usize);
-            }
             self.log.iter_mut().for_each(Log::release_memory);
             if budget.used() > budget.bytes() && now_ns >= self.count_inboxes_ns {
                 self.count_inboxes_ns = now_ns + MEMORY_LOOK_NS;
                 self.shed_unfinished();
             }
+        }
+        if now_ns >= self.history.look_ns {
+            self.fit_history();
         }
         let is_short = shed > Shed::Nothing && self.config.budget.may_release(now_ns);
         if self.performer.stores.has_freed_much() || is_short {
@@ -103,25 +99,6 @@ impl<W: World> Shard<W> {
         config
             .budget
             .reserve(own, if is_needed { performer.stores.largest_state_bytes() } else { 0 });
-    }
-
-    /// Forgets the oldest outcomes of jobs while a full disk has no room for a checkpoint with all.
-    #[cold]
-    fn fit_outcomes_to_disk(&mut self) {
-        let Self { loader: Some(loader), performer, outcomes: (counted, is_logged), .. } = self
-        else {
-            return;
-        };
-        let (archive, stores) = (loader.archive(), &mut performer.stores);
-        let bytes =
-            if archive.is_full() { stores.iter().map(Store::outcome_bytes).sum() } else { 0 };
-        *is_logged &= archive.is_full();
-        if let Some(share) = archive.count_outcomes(counted, bytes).filter(|_| bytes > 0) {
-            stores.iter_mut().for_each(|store| store.shrink_outcomes(share));
-            if !std::mem::replace(is_logged, true) {
-                log::warn!("the oldest outcomes of jobs are forgotten, because the disk is full");
-            }
-        }
     }
 
     /// Returns the bytes that unfinished requests may have on this shard. There is no limit while

@@ -7,6 +7,7 @@
 
 mod budget;
 mod growth;
+mod history;
 mod invariants;
 mod mending;
 mod presence;

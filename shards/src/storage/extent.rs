@@ -112,7 +112,11 @@ fn read_checksum(rest: &mut &[u8]) -> Option<u32> {
 
 /// Returns how many bytes of a file a block of this key spans, unless one record is longer.
 pub fn block_bytes(key: Key) -> usize {
-    if matches!(key, Key::Log(..)) { Size::Block.or(RECORD_BLOCK_BYTES) } else { BLOB_BLOCK_BYTES }
+    if matches!(key, Key::Log(..) | Key::History(..)) {
+        Size::Block.or(RECORD_BLOCK_BYTES)
+    } else {
+        BLOB_BLOCK_BYTES
+    }
 }
 
 impl Extent {

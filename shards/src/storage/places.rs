@@ -46,6 +46,8 @@ impl Sum {
     fn add(&mut self, StoredRun { key, first, count }: StoredRun, bytes: usize) {
         let (payloads, weight) = match key {
             Key::Log(..) => (count, bytes as f64 / f64::from(count.max(1))),
+            // The number of records is not known. Too few only bring a checkpoint forward.
+            Key::History(..) => (1, bytes as f64),
             _ => ((first == 0).into(), 2.0 * first as f64 + bytes as f64),
         };
         self.bytes += bytes as u64;
@@ -246,7 +248,7 @@ fn front(run: StoredRun, bytes: &[u8]) -> (u32, usize) {
     let bytes_max = block_bytes(run.key);
     match run.key {
         _ if bytes.len() <= bytes_max => (run.count, bytes.len()),
-        Key::Blob(_) => (bytes_max as u32, bytes_max),
+        Key::Blob(_) | Key::History(..) => (bytes_max as u32, bytes_max),
         Key::Part(..) => (run.count, bytes.len()),
         Key::Log(..) => {
             // Records of one length are found without waiting for each length to be read.

@@ -3,6 +3,7 @@
 mod deleted;
 mod disks;
 mod full;
+mod history;
 mod killed;
 mod large;
 mod levels;

@@ -254,6 +254,9 @@ fn the_directories_of_all_versions_are_opened() {
         if version >= 3 {
             check_workflows(&server.client());
         }
+        if version >= ringway_shards::storage::format::AGEING_VERSION {
+            super::history::check_history(&server.client());
+        }
         if version >= SERIES_VERSION {
             check_series(&server.client());
         }
@@ -409,6 +412,7 @@ fn the_sample_is_written() {
     fill_workflows(&server.client());
     fill_control(&server.client(), "api");
     fill_life_cycle(&server.client(), "bills");
+    super::history::fill_history(&server.client());
     let blocks = server.client().declare("blocks", None).expect("declared");
     for number in 0..12 {
         server.client().put(blocks, &[format!("{number:1000}")]).expect("put");

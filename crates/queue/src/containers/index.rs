@@ -113,6 +113,10 @@ impl Index {
         }
     }
 
+    pub fn bytes(&self) -> usize {
+        (self.table.buckets.capacity() + self.previous.buckets.capacity()) * size_of::<Bucket>()
+    }
+
     /// Returns all slots.
     pub fn slots(&self) -> impl Iterator<Item = u32> {
         let buckets = self.table.buckets.iter().chain(&self.previous.buckets);

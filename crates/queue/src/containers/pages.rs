@@ -32,7 +32,6 @@ impl<T> Default for Pages<T> {
 }
 
 impl<T> Pages<T> {
-    #[cfg(test)]
     pub fn bytes(&self) -> usize {
         // All pages but the last are full, and no page has capacity for more than `PAGE` entries.
         let last = self.pages.last().map_or(0, Vec::capacity);

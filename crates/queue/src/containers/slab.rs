@@ -87,6 +87,11 @@ impl<T> Slab<T> {
         self.free.iter().rev().take(count).for_each(|slot| self.prefetch(*slot));
     }
 
+    /// Returns the memory of the slots, without that of their objects' contents.
+    pub fn bytes(&self) -> usize {
+        self.slots.capacity() * size_of::<T>() + self.free.capacity() * size_of::<u32>()
+    }
+
     /// Returns the objects of all slots, free ones included.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.slots.iter()

@@ -17,6 +17,8 @@ use crate::store::Store;
 
 /// Milliseconds between two looks for the letters of dead jobs that are no longer tracked.
 const REVIEW_MS: u64 = 10_000;
+/// Milliseconds until notes are packed for which the log had no room.
+const PACK_AGAIN_MS: u64 = 5;
 
 /// The refusal of controls and ids for a spread queue.
 pub const NOT_SPREAD: Rejection = Rejection::new(
@@ -101,9 +103,12 @@ impl Store {
     pub(crate) fn watch_control(&mut self, slot: u32, now: Now) {
         let control = self.catalog.at_mut(slot).control();
         let forgets = control.jobs.as_ref().and_then(|jobs| jobs.next_look_ms(now.wall_ms));
-        let has_kept = control.jobs.as_ref().is_some_and(|jobs| jobs.has_kept());
+        let has_kept =
+            control.jobs.as_ref().is_some_and(|jobs| jobs.has_kept() || jobs.may_shrink());
         let reviews = has_kept.then(|| control.review_ms.saturating_sub(now.ms()));
-        let looks = [forgets, reviews, control.schedules.next_look_ms(now)];
+        let has_unpacked = control.jobs.as_ref().is_some_and(|jobs| jobs.notes.has_unpacked());
+        let packs = (has_unpacked && self.segments.stores_history(slot)).then_some(PACK_AGAIN_MS);
+        let looks = [forgets, reviews, packs, control.schedules.next_look_ms(now)];
         if let Some(in_ms) = looks.into_iter().flatten().min() {
             self.wake_control_at(slot, deadline_ns(now.ns, in_ms.clamp(1, u32::MAX.into()) as u32));
         }
@@ -120,13 +125,19 @@ impl Store {
         let (id, control) = (queue.id, queue.control());
         control.timer = None;
         if let Some(jobs) = &mut control.jobs {
+            jobs.note_size(&mut self.segments);
             jobs.forget_old(TOGETHER_MAX, now.wall_ms, &mut self.segments.changes);
+            jobs.pack(&mut self.segments);
+            jobs.note_size(&mut self.segments);
         }
         if control.schedules.wake(now) {
             self.controlled.due.push_back(id);
         }
         if now.ms() >= control.review_ms {
             let has_more = self.review_letters(slot, now);
+            if let Some(jobs) = self.catalog.at_mut(slot).jobs_in(None).filter(|_| !has_more) {
+                jobs.review_size(&mut self.segments);
+            }
             self.catalog.at_mut(slot).control().review_ms =
                 now.ms() + if has_more { 1 } else { REVIEW_MS };
         }
@@ -194,7 +205,12 @@ impl Store {
                 self.controlled.scheduled.insert(slot);
                 queue.control().schedules.apply(change).ok_or(UNFIT)
             }
-            _ => queue.jobs().apply(change).ok_or(UNFIT),
+            _ => {
+                queue.jobs().apply(change).ok_or(UNFIT)?;
+                // A store that follows has no timers.
+                queue.jobs().shrink_now();
+                Ok(())
+            }
         }
     }
 

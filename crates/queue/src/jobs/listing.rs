@@ -28,6 +28,8 @@ struct Search<'a> {
     page: JobPage,
     examined: usize,
     described: usize,
+    /// The hashes of the jobs on the page.
+    hashes: Vec<u128>,
 }
 
 impl Search<'_> {
@@ -61,8 +63,14 @@ impl Store {
             return Err(queue.missing_job());
         }
         let Some(jobs) = queue.known_jobs() else { return Ok(JobPage::default()) };
-        let mut search =
-            Search { list, owner, page: JobPage::default(), examined: 0, described: 0 };
+        let mut search = Search {
+            list,
+            owner,
+            page: JobPage::default(),
+            examined: 0,
+            described: 0,
+            hashes: Vec::new(),
+        };
         let (mut from, mut after) = (Some(0), None);
         match list.after.as_deref().map(|it| it.split_at_checked(1).ok_or(NO_PLACE)).transpose()? {
             None => {}
@@ -76,6 +84,7 @@ impl Store {
         if search.page.next.is_none() && list.state.is_none_or(State::is_finished) {
             search.page.next = self.list_finished(queue, jobs, after, &mut search, now);
         }
+        self.check_notes(id, search.hashes, false)?;
         Ok(search.page)
     }
 
@@ -160,6 +169,7 @@ impl Store {
             (job.result, job.result_base64) = (None, None);
             job.errors.drain(..job.errors.len().saturating_sub(1));
             search.page.jobs.push(shown);
+            search.hashes.extend(queue.known_jobs().map(|jobs| jobs[slot].id));
         }
     }
 

@@ -71,7 +71,7 @@ impl Store {
     }
 
     /// Like [`Store::find_slot`], but prefers a letter that has returned to a finished job.
-    fn shown_slot(&self, id: QueueId, job: &str) -> Result<(&Queue, u32), Rejection> {
+    pub(super) fn shown_slot(&self, id: QueueId, job: &str) -> Result<(&Queue, u32), Rejection> {
         let queue = self.catalog.get(id)?;
         let returned = queue.known_jobs().filter(|it| it.has_other_letters()).and_then(|jobs| {
             let hash = Some(jobs.hash(job.as_bytes())).filter(|it| !jobs.has_unfinished(*it))?;
@@ -84,7 +84,7 @@ impl Store {
     pub(super) fn describe_job(&self, queue: &Queue, slot: u32, id: &str, now: Now) -> LabelledJob {
         let jobs = queue.known_jobs().expect("it has this job");
         let job = &jobs[slot];
-        let mut labelled = jobs.describe(id, job, self.label_of(queue, slot));
+        let mut labelled = jobs.describe(id, job, self.label_of(queue, slot), Some(&self.segments));
         let group = queue.group_of_letter(slot).filter(|_| queue.groups.len() > 1);
         labelled.group = group.map(|group| queue.groups.at(group).name().to_owned());
         let unfinished = (!job.state.is_finished()).then_some((jobs.group, job.sequence));

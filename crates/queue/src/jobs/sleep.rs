@@ -49,7 +49,7 @@ impl Store {
         if job.state.is_finished() || wait.wait_ms == 0 {
             return Ok(Some(to_json(&job)));
         }
-        self.catalog.get_mut(queue)?.jobs().await_end(&wait.id, wait.token);
+        self.catalog.get_mut(queue)?.jobs().await_end(&wait.id, wait.token, &self.segments);
         let event = Event::JobEnded(wait.id.as_str().into());
         self.sleep(queue, event, wait.wait_ms, origin, now).map(|()| None)
     }

@@ -107,7 +107,7 @@ impl Store {
         else {
             return self.store_placed(put, now, scratch).map_err(Obstacle::Refused);
         };
-        jobs.forget_excess(self.shortage, &mut self.segments.changes);
+        jobs.forget_excess(&mut self.segments.changes);
         jobs.make_room(put.records.count(), now.wall_ms, &mut self.segments.changes);
         let mut claims = std::mem::take(&mut scratch.claims);
         let claimed = claims.claim(jobs, put.records, putting, next, scratch);
@@ -173,45 +173,6 @@ impl Store {
     }
 }
 
-/// Keeps the outcomes of all queues together within the memory and the disk.
-impl Store {
-    /// Returns the number of queues that keep outcomes.
-    pub(crate) fn tracking_queues(&self) -> usize {
-        self.catalog
-            .iter()
-            .filter_map(|queue| queue.known_jobs())
-            .filter(|it| it.track_ms > 0)
-            .count()
-    }
-
-    /// Estimates the bytes that outcomes add to a checkpoint. Visits each queue.
-    pub fn outcome_bytes(&self) -> u64 {
-        let stored = self.catalog.iter().filter(|queue| self.is_recorded(queue.id));
-        stored.filter_map(|queue| queue.known_jobs()).map(|it| it.checkpoint_bytes() as u64).sum()
-    }
-
-    /// Forgets some of the oldest outcomes of each stored queue, down to this share of their bytes.
-    pub fn shrink_outcomes(&mut self, share: f64) {
-        let tracking = self.catalog.iter().filter(|queue| queue.known_jobs().is_some());
-        for id in Vec::from_iter(tracking.map(|it| it.id).filter(|id| self.is_recorded(*id))) {
-            let jobs = self.catalog.at_mut(id.slot() as u32).jobs();
-            let most = (jobs.checkpoint_bytes() as f64 * share) as usize;
-            jobs.forget_while(|it| it.checkpoint_bytes() > most, &mut self.segments.changes);
-        }
-    }
-
-    /// Sets the bytes that the jobs of each queue may have while memory is short.
-    pub(crate) fn limit_jobs(&mut self, share: usize) {
-        self.shortage = self.shortage.and(Some(share));
-        if self.segments.changes.follows {
-            return;
-        }
-        for queue in self.catalog.iter_mut().filter(|queue| queue.known_jobs().is_some()) {
-            queue.jobs().forget_excess(self.shortage, &mut self.segments.changes);
-        }
-    }
-}
-
 /// Follows jobs that are leased.
 impl Store {
     /// Returns what a finish says about its job, if the queue keeps that.
@@ -239,7 +200,7 @@ impl Store {
             && let Some(jobs) = self.catalog.at_mut(finish.queue.slot() as u32).jobs_in(Some(group))
             && let Some(slot) = jobs.of_message(self.segments.traits_of(&one).id(), one.sequence)
         {
-            jobs.forget_excess(self.shortage, &mut self.segments.changes);
+            jobs.forget_excess(&mut self.segments.changes);
             // A result ends its job, and can then be forgotten.
             if !report.is_result() && jobs.has_too_many_notes(self.shortage) {
                 return;
@@ -252,7 +213,7 @@ impl Store {
                 &report.bytes,
                 &mut self.segments.changes,
             );
-            jobs.forget_excess(self.shortage, &mut self.segments.changes);
+            jobs.forget_excess(&mut self.segments.changes);
         }
     }
 

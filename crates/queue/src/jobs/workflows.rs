@@ -16,6 +16,7 @@ use super::steps::StepQuestion;
 use crate::clock::Now;
 use crate::log::cache::{COLD, Key, Load, StoredRun, Want};
 use crate::log::changes::Change;
+use crate::log::records::{INSTANCES, run_of};
 use crate::log::timers::{Timer, arm_earlier};
 use crate::operations::put::PAUSED;
 use crate::origin::Origin;
@@ -89,12 +90,16 @@ impl Store {
             return Err(refused(Code::InvalidName, NO_WORKFLOW_NAME));
         };
         let slot = queue.slot() as u32;
+        let run = Workflow::read_by(ask).and_then(|id| self.record_of_instance(queue, id));
+        let record = run.and_then(|run| self.segments.cached_record(run));
         let is_new = !self.workflows.all.contains_key(&slot);
         let entry = self.workflows.all.entry(slot).or_default();
         entry.is_resumed |= is_new;
-        let reply = entry.act(slot, &mut self.segments, |workflow, record| {
+        entry.workflow.record = record.filter(|record| !record.is_empty());
+        let reply = entry.act(queue, &mut self.segments, |workflow, record| {
             workflow.ask(name, ask, clocks(now), record)
         });
+        entry.workflow.record = None;
         if is_new && !entry.workflow.is_defined() {
             self.workflows.all.remove(&slot);
         }
@@ -151,7 +156,7 @@ impl Store {
     ) {
         let slot = queue.slot() as u32;
         if let Some(entry) = self.workflows.all.get_mut(&slot) {
-            entry.act(slot, &mut self.segments, |workflow, changed| {
+            entry.act(queue, &mut self.segments, |workflow, changed| {
                 workflow.arrive(record, sequence, clocks(now), changed);
             });
         }
@@ -204,7 +209,7 @@ impl Store {
     }
 
     /// Returns the tenant, priority and owner of an instance, if the queue's workflow has it.
-    pub fn origin_of_instance(&self, queue: QueueId, id: &str) -> Option<&InstanceOrigin> {
+    pub fn origin_of_instance(&self, queue: QueueId, id: &str) -> Option<InstanceOrigin> {
         self.workflows.all.get(&(queue.slot() as u32))?.workflow.origin(id)
     }
 
@@ -265,7 +270,7 @@ impl Store {
         entry.is_resumed |= !is_behind;
         let (findings, is_due) =
             (std::mem::take(&mut entry.findings), std::mem::take(&mut entry.is_due));
-        entry.act(slot, &mut self.segments, |workflow, changed| {
+        entry.act(queue, &mut self.segments, |workflow, changed| {
             for (question, trouble) in findings {
                 let trouble = if is_stopped && !question.withdraws {
                     Some(Trouble::Stopped)
@@ -291,7 +296,7 @@ impl Store {
         let slot = queue.slot() as u32;
         let Some(entry) = self.workflows.all.get_mut(&slot) else { return Default::default() };
         let (flow, is_resumed) = (self.catalog.at(slot).name.as_str(), entry.is_resumed);
-        let due = entry.act(slot, &mut self.segments, |workflow, changed| {
+        let due = entry.act(queue, &mut self.segments, |workflow, changed| {
             let sends = is_resumed.then(|| workflow.take_due(flow, clocks(now), changed));
             (workflow.take_withdrawals(flow, clocks(now)), sends.unwrap_or_default())
         });
@@ -348,14 +353,14 @@ impl Store {
     }
 
     /// Changes the workflow of a queue, unless the queue was deleted meanwhile.
-    fn with_workflow<R>(
+    pub(super) fn with_workflow<R>(
         &mut self,
         queue: QueueId,
         now: Now,
         act: impl FnOnce(&mut Workflow, &mut dyn FnMut(Part<'_>)) -> R,
     ) -> Option<R> {
         let slot = self.catalog.get(queue).ok().map(|_| queue.slot() as u32)?;
-        let outcome = self.workflows.all.get_mut(&slot)?.act(slot, &mut self.segments, act);
+        let outcome = self.workflows.all.get_mut(&slot)?.act(queue, &mut self.segments, act);
         self.watch_workflow(slot, now);
         Some(outcome)
     }
@@ -432,14 +437,16 @@ impl Store {
     }
 }
 
-/// Finished instances keep their long inputs and results only on the disk.
+/// Finished instances are only on the disk, or at least their long inputs and results.
 impl Store {
     /// Refuses a request that needs such payloads, and notes that they are wanted.
     pub fn check_instance(&self, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
         let entry = self.workflows.all.get(&(queue.slot() as u32));
-        let Some(id) = entry.and_then(|entry| entry.workflow.needs_payloads(ask)) else {
-            return Ok(());
+        let is_cold = |id: &&str| match self.record_of_instance(queue, id) {
+            Some(run) => self.segments.cached_record(run).is_none(),
+            None => entry.is_some_and(|entry| entry.workflow.needs_payloads(id)),
         };
+        let Some(id) = Workflow::read_by(ask).filter(is_cold) else { return Ok(()) };
         let want = Want::Instance(queue, id.to_owned());
         self.segments.cache.iter().for_each(|cache| cache.demand(want.clone()));
         Err(COLD)
@@ -452,7 +459,15 @@ impl Store {
         entry.filter(|_| exists).into_iter().for_each(|entry| entry.workflow.shed(id));
     }
 
+    fn record_of_instance(&self, queue: QueueId, id: &str) -> Option<StoredRun> {
+        let record = self.workflows.all.get(&(queue.slot() as u32))?.workflow.record_of(id)?;
+        self.has_workflow(queue).then(|| run_of(queue, INSTANCES, record))
+    }
+
     pub(crate) fn begin_instance(&self, queue: QueueId, id: &str) -> Option<Load> {
+        if let Some(run) = self.record_of_instance(queue, id) {
+            return Load::of_records(vec![run]);
+        }
         let entry = self.workflows.all.get(&(queue.slot() as u32));
         let shed = entry.filter(|_| self.has_workflow(queue))?.workflow.shed_parts(id);
         let run =
@@ -477,9 +492,13 @@ impl Store {
         }
     }
 
-    /// Calls `visit` for the long parts of a workflow's instances, which are shed now or later.
+    /// Calls `visit` for the records of a queue's history, and for the long parts of its instances,
+    /// which are shed now or later.
     pub(crate) fn visit_parts(&self, queue: QueueId, mut visit: impl FnMut(StoredRun)) {
+        let jobs = self.catalog.at(queue.slot() as u32).known_jobs();
+        jobs.into_iter().flat_map(|jobs| jobs.record_runs()).for_each(&mut visit);
         let Some(entry) = self.workflows.all.get(&(queue.slot() as u32)) else { return };
+        entry.workflow.record_runs().for_each(|run| visit(run_of(queue, INSTANCES, run)));
         entry.workflow.visit_long_parts(|Shed { hash, length: count, .. }| {
             visit(StoredRun { key: Key::Part(queue.0, hash), first: 0, count });
         });

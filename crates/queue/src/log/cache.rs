@@ -13,6 +13,7 @@ use ringway_protocol::{BlobId, Code, QueueId, Rejection};
 
 use super::logs::priority_of;
 use super::readers::Readers;
+use super::records::Recent;
 use super::segment::cold::Arrangement;
 use crate::limits::SEGMENT_BYTES;
 
@@ -32,6 +33,8 @@ pub enum Key {
     Blob(u64),
     /// A part of an instance, by the queue of its workflow and a hash. Positions are offsets.
     Part(u64, u64),
+    /// The finished instances (0) or the notes of finished jobs (1) of a queue, by their offsets.
+    History(u64, u8),
 }
 
 impl Key {
@@ -46,6 +49,7 @@ impl Key {
             Self::Log(queue, log) => (1, queue, Some(log.into())),
             Self::Blob(blob) => (2, blob, None),
             Self::Part(queue, hash) => (3, queue, Some(hash)),
+            Self::History(queue, kind) => (4, queue, Some(kind.into())),
         };
         [kind, first].into_iter().chain(second)
     }
@@ -56,6 +60,7 @@ impl Key {
             1 => Some(Self::Log(next()?, next()?.try_into().ok()?)),
             2 => Some(Self::Blob(next()?)),
             3 => Some(Self::Part(next()?, next()?)),
+            4 => Some(Self::History(next()?, next()?.try_into().ok()?)),
             _ => None,
         }
     }
@@ -92,6 +97,8 @@ pub enum Want {
     Blob(u64, u64, u64),
     /// The payloads of a finished instance, by the queue of its workflow and its id.
     Instance(QueueId, String),
+    /// The notes of the jobs whose ids have these hashes; all, or only those that a list shows.
+    Notes(QueueId, Vec<u128>, bool),
 }
 
 impl Want {
@@ -100,7 +107,7 @@ impl Want {
         match self {
             Self::Window(id) => id.partition.into(),
             Self::Blob(id, ..) => BlobId(*id).partition(),
-            Self::Instance(queue, _) => queue.partition(),
+            Self::Instance(queue, _) | Self::Notes(queue, ..) => queue.partition(),
         }
     }
 }
@@ -142,6 +149,7 @@ pub struct Cache {
     pub(crate) held: RefCell<Vec<(u64, WindowId)>>,
     /// Blobs that have begun or ceased to outlive their messages.
     pins: RefCell<Vec<(BlobId, bool)>>,
+    pub(crate) records: RefCell<Recent>,
 }
 
 impl Cache {
@@ -149,6 +157,17 @@ impl Cache {
     pub fn set_bytes_max(&self, bytes: u64) {
         self.bytes_max.set(bytes);
         self.readers().bytes_max = bytes / 2;
+    }
+
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.bytes_max.get()
+    }
+
+    /// Lets loaded records of history be evicted, after the requests that have wanted them.
+    pub fn release_records(&self) {
+        let mut recent = self.records.borrow_mut();
+        recent.is_held = false;
+        recent.trim();
     }
 
     /// Returns true if memory has to be evicted.
@@ -303,6 +322,8 @@ pub struct Load {
     /// Memory with room for them.
     pub memory: SegmentMemory,
     pub(crate) window: Option<WindowLoad>,
+    /// A copy of `runs`, if they are records of history.
+    pub(crate) records: Vec<StoredRun>,
 }
 
 /// The messages of a window when its load began.
@@ -321,6 +342,16 @@ impl Load {
 
     pub(crate) fn new(runs: Vec<StoredRun>) -> Self {
         let bytes = runs.iter().map(|run| run.count as usize).sum();
-        Self { runs, bytes, memory: SegmentMemory::new(bytes.max(1)), window: None }
+        Self {
+            runs,
+            bytes,
+            memory: SegmentMemory::new(bytes.max(1)),
+            window: None,
+            records: Vec::new(),
+        }
+    }
+
+    pub(crate) fn of_records(records: Vec<StoredRun>) -> Option<Self> {
+        (!records.is_empty()).then(|| Self { records: records.clone(), ..Self::new(records) })
     }
 }

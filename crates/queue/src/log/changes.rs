@@ -201,6 +201,16 @@ changes! {
     58 Explained { queue: u32, group: u16, sequence: u64, error: &'a str, traceback: &'a str }
     /// A lease belongs to a receive of SQS, whose attempt id has this hash, or 0.
     59 Received { queue: u32, lease: LeaseId, attempt: u64 }
+    /// Consecutive [records](super::records) of history.
+    67 History { queue: u32, kind: u8, position: u64, bytes: &'a [u8] }
+    /// Like `History`, without the bytes. If there are none, it only tells the next position.
+    68 OutlinedHistory { queue: QueueId, kind: u8, position: u64, length: u32 }
+    /// Finished instances are only in their records, and in these rows of their index.
+    69 InstancesPacked { queue: u32, rows: &'a [u8] }
+    /// The instances whose records are before this position were deleted.
+    70 InstancesForgotten { queue: u32, below: u64 }
+    /// Notes about a job are only in a record.
+    71 JobPacked { queue: u32, id: u128, what: u8, position: u64, length: u32 }
 }
 
 impl<'a> Change<'a> {
@@ -363,9 +373,9 @@ impl Change<'_> {
     pub(crate) fn queue(&self) -> Option<u32> {
         match *self {
             Change::Time { .. } | Change::Began { .. } | Change::Declared { .. } => None,
-            Change::Outlined { queue, .. } | Change::OutlinedPart { queue, .. } => {
-                Some(queue.slot() as u32)
-            }
+            Change::Outlined { queue, .. }
+            | Change::OutlinedPart { queue, .. }
+            | Change::OutlinedHistory { queue, .. } => Some(queue.slot() as u32),
             Change::Renamed { queue, .. }
             | Change::OutlinedChunk { queue, .. }
             | Change::Altered { queue, .. }
@@ -410,6 +420,10 @@ impl Change<'_> {
             | Change::Forgot { queue, .. }
             | Change::Workflow { queue, .. }
             | Change::Instance { queue, .. }
+            | Change::History { queue, .. }
+            | Change::InstancesPacked { queue, .. }
+            | Change::InstancesForgotten { queue, .. }
+            | Change::JobPacked { queue, .. }
             | Change::Controlled { queue, .. }
             | Change::Paced { queue, .. }
             | Change::JobsEnded { queue, .. }

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use ringway_jobs::words::LabelledJob;
 use ringway_protocol::QueueId;
+use ringway_workflows::tree_bytes;
 
 use crate::limits::{JOB_END_KEPT_NS, JOB_ENDS_BYTES_MAX};
 
@@ -40,6 +41,11 @@ pub(crate) struct JobEnds {
 }
 
 impl JobEnds {
+    pub fn heap_bytes(&self) -> usize {
+        let spare = (self.kept.capacity() - self.kept.len()) * size_of::<Kept>();
+        self.bytes + spare + tree_bytes::<(QueueId, u128, u64), ()>(self.by_id.len())
+    }
+
     /// Keeps an end whose texts have so many bytes.
     pub fn keep(&mut self, queue: QueueId, end: Box<JobEnd>, text_bytes: usize, now_ns: u64) {
         let bytes = size_of::<(Kept, JobEnd)>() + size_of_val(&*end.tokens) + text_bytes;
@@ -60,6 +66,9 @@ impl JobEnds {
         let oldest = self.kept.pop_front_if(|it| is_full || it.until_ns <= now_ns)?;
         self.by_id.remove(&(oldest.queue, oldest.end.hash, self.first));
         (self.first, self.bytes) = (self.first + 1, self.bytes - oldest.bytes);
+        if self.kept.is_empty() {
+            self.kept = VecDeque::new();
+        }
         Some((oldest.queue, oldest.end.hash))
     }
 

@@ -30,6 +30,11 @@ pub struct Journal {
     room_bytes: Cell<Option<usize>>,
     /// The same for the errors that callers get and for short results, which get room for longer.
     last_room_bytes: Cell<Option<usize>>,
+    /// The bytes of the records of history in this turn, and whether the disk is too full for any.
+    history_bytes: Cell<usize>,
+    is_full: Cell<bool>,
+    /// How many finished instances and jobs were forgotten early, and are not reported yet.
+    forgotten: Cell<u64>,
 }
 
 impl Journal {
@@ -66,6 +71,34 @@ impl Journal {
     pub fn set_room(&self, [bytes, last_bytes]: [usize; 2]) {
         self.room_bytes.set(Some(bytes));
         self.last_room_bytes.set(Some(last_bytes));
+        self.history_bytes.set(0);
+    }
+
+    /// Says whether the disk is full. History stays in memory then.
+    pub fn set_full(&self, is_full: bool) {
+        self.is_full.set(is_full);
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full.get()
+    }
+
+    /// Returns true if there is room for a record of history. These leave most of it to the work.
+    pub(crate) fn has_history_room(&self) -> bool {
+        self.room_bytes.get().is_none_or(|room| self.history_bytes.get() < room / 4)
+    }
+
+    pub(crate) fn use_history_room(&self, bytes: usize) {
+        self.history_bytes.update(|used| used + bytes);
+    }
+
+    pub(crate) fn note_forgotten(&self, count: usize) {
+        self.forgotten.update(|sum| sum + count as u64);
+    }
+
+    /// Returns how many finished instances and jobs were forgotten early since the last call.
+    pub fn take_forgotten(&self) -> u64 {
+        self.forgotten.take()
     }
 
     /// Returns true if there is room for a dead letter, and for the errors that a job keeps.

@@ -67,6 +67,7 @@ impl Store {
             Want::Window(id) => self.begin_window(*id).or_else(|| self.end_want(*id).and(None)),
             Want::Blob(id, from, to) => self.segments.blobs.begin_load(BlobId(*id), *from, *to),
             Want::Instance(queue, id) => self.begin_instance(*queue, id),
+            Want::Notes(queue, ids, are_all) => self.begin_notes(*queue, ids, *are_all),
         }
     }
 
@@ -107,7 +108,13 @@ impl Store {
         }
         let bytes = arrangement.bytes as usize;
         let window = Some(WindowLoad { queue, stretches, arrangement });
-        Some(Load { runs, bytes, memory: self.segments.memory_for(bytes), window })
+        Some(Load {
+            runs,
+            bytes,
+            memory: self.segments.memory_for(bytes),
+            window,
+            records: Vec::new(),
+        })
     }
 
     /// Uses what was read for a want. `lost` has the positions whose bytes are damaged, counted
@@ -121,8 +128,14 @@ impl Store {
                 let memory = lost.is_empty().then_some(load.memory);
                 self.segments.blobs.end_load(BlobId(*id), *from, memory);
             }
-            Want::Instance(queue, id) => {
+            Want::Instance(queue, id) if load.records.is_empty() => {
                 self.end_instance(*queue, id, lost.is_empty().then_some(load));
+            }
+            Want::Instance(..) | Want::Notes(..) => {
+                self.segments
+                    .cache
+                    .iter()
+                    .for_each(|it| it.records.borrow_mut().end_load(&load, lost));
             }
         }
         Vec::new()

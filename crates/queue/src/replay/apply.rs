@@ -244,6 +244,7 @@ impl Store {
             Change::Paced { queue, .. }
             | Change::JobsEnded { queue, .. }
             | Change::JobNoted { queue, .. }
+            | Change::JobPacked { queue, .. }
             | Change::JobsLabelled { queue, .. }
             | Change::ScheduleOwned { queue, .. }
             | Change::JobsForgotten { queue, .. }
@@ -251,6 +252,18 @@ impl Store {
             | Change::ScheduleRan { queue, .. } => self.apply_control(queue, change, now)?,
             Change::Moves { queue, .. } | Change::MoveAdvanced { queue, .. } => {
                 self.apply_moves(queue, change)?
+            }
+            Change::History { queue, kind, position, bytes } => {
+                self.note_records(queue, kind, position, bytes.len() as u32)?;
+            }
+            Change::OutlinedHistory { queue, kind, position, length } => {
+                self.note_records(queue.slot() as u32, kind, position, length)?;
+            }
+            Change::InstancesPacked { queue, rows } => {
+                self.change_workflow(queue, Part::Packed { rows })?;
+            }
+            Change::InstancesForgotten { queue, below } => {
+                self.change_workflow(queue, Part::Forgotten { below })?;
             }
             Change::InstanceGone { queue, id } => {
                 self.change_workflow(queue, Part::Removed { id })?;

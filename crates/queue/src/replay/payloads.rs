@@ -29,6 +29,7 @@ use crate::log::logs::{LOGS, SCHEDULED, first_of, priority_of};
 use crate::log::piece::Alike;
 use crate::log::segment::Segment;
 use crate::log::segment::outline::{PLAIN, visit_records};
+use crate::state::control::jobs::noted;
 use crate::state::queue::Queue;
 use crate::store::Store;
 
@@ -126,6 +127,10 @@ impl Payloads {
                     let length = bytes.len() as u32;
                     Change::OutlinedChunk { queue, blob, offset, total, length }.encode(out);
                 }
+                Change::History { queue, kind, position, bytes } => {
+                    let (queue, length) = (self.id(queue)?, bytes.len() as u32);
+                    Change::OutlinedHistory { queue, kind, position, length }.encode(out);
+                }
                 Change::LeasedEach { .. } | Change::AcknowledgedEach { .. } => change.encode(out),
                 _ => out.extend_from_slice(&rest[..rest.len() - reader.peek().len()]),
             }
@@ -164,6 +169,9 @@ impl Payloads {
             }
             Change::Instance { queue, id: name, bytes, .. } if bytes.len() >= SHED_BYTES_MIN => {
                 (Key::Part(id(queue)?.0, part_hash(name, bytes)), 0, bytes.len() as u32, bytes)
+            }
+            Change::History { queue, kind, position, bytes } if !bytes.is_empty() => {
+                (Key::History(id(queue)?.0, kind), position, bytes.len() as u32, bytes)
             }
             _ => return None,
         };
@@ -222,7 +230,10 @@ impl Ended {
             Change::Done { count, .. } | Change::Removed { count, .. } => (true, count.into()),
             Change::Forgotten { sequence, end, .. } => (true, end.saturating_sub(sequence)),
             Change::InstanceGone { .. } | Change::Chunk { bytes: [], .. } => (true, 1),
+            Change::JobsForgotten { count, .. } => (true, count.into()),
+            Change::JobNoted { what: noted::FORGOTTEN, .. } => (true, 1),
             Change::Purged { .. }
+            | Change::InstancesForgotten { .. }
             | Change::Deleted { .. }
             | Change::GroupDeleted { .. }
             | Change::Altered { .. } => (true, u64::MAX),
@@ -274,6 +285,14 @@ pub fn fill_in<E: From<Rejection>>(
             Change::Returned { queue, group, rows } => {
                 unpack(queue, group, rows)?.iter().for_each(|change| change.encode(out));
                 time_ms = 0;
+            }
+            Change::OutlinedHistory { queue, kind, position, length } => {
+                bytes.clear();
+                if length > 0 {
+                    load(Key::History(queue.0, kind), position, length, &mut bytes)?;
+                }
+                Change::History { queue: queue.slot() as u32, kind, position, bytes: &bytes }
+                    .encode(out);
             }
             other => {
                 time_ms = if let Change::Time { ns, .. } = other { ns / 1_000_000 } else { 0 };

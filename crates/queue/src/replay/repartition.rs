@@ -331,6 +331,9 @@ impl Repartition {
             | Change::Paced { .. }
             | Change::JobsEnded { .. }
             | Change::JobNoted { .. }
+            | Change::History { .. }
+            | Change::InstancesPacked { .. }
+            | Change::JobPacked { .. }
             | Change::JobsLabelled { .. }
             | Change::ScheduleOwned { .. }
             | Change::JobsForgotten { .. }

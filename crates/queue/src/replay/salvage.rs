@@ -51,6 +51,13 @@ pub enum Loss {
         /// Its name.
         name: String,
     },
+    /// The result or the errors of a finished job.
+    Outcome {
+        /// The name of its queue.
+        queue: String,
+        /// The id of the job.
+        id: String,
+    },
     /// An instance of a workflow.
     Instance {
         /// The name of the workflow's queue.

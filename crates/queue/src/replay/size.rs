@@ -6,9 +6,8 @@ use crate::log::logs::SCHEDULED;
 use crate::state::queue::Queue;
 use crate::store::Store;
 
-/// Bytes of a queue and of an instance of a workflow.
+/// Bytes of a queue.
 const QUEUE_BYTES: u64 = 2 << 10;
-const INSTANCE_BYTES: u64 = 512;
 /// Bytes of a message, of its stub beside the attributes, and of its timer if it is scheduled.
 const MESSAGE_BYTES: u64 = 3;
 const STUB_BYTES: u64 = 16;
@@ -40,11 +39,10 @@ impl Store {
             .memory
             .as_ref()
             .map_or(0, |it| it.window.len() * ID_BYTES + it.producers.len() * PRODUCER_BYTES);
-        let jobs = queue.known_jobs().map_or(0, |jobs| jobs.stored_bytes());
+        let jobs = queue.known_jobs().map_or(0, |jobs| jobs.history().heap);
         let schedules = queue.control.as_ref().map_or(0, |control| control.schedules.bytes());
         let workflow = self.workflows.all.get(&(queue.id.slot() as u32));
-        let instances =
-            workflow.map_or(0, |it| it.workflow.instance_count() as u64 * INSTANCE_BYTES);
+        let instances = workflow.map_or(0, |it| it.heap_bytes() as u64);
         let delayed =
             queue.groups.iter().filter_map(|(_, it)| Some(it.delayed.as_ref()?.heap_bytes()));
         let cursors = queue.logs.iter().flat_map(|log| log.cursors.iter());

@@ -24,6 +24,8 @@ use crate::log::changes::Change;
 
 /// Maximum number of producers and chunks of ids that one check of a queue forgets.
 const FORGOTTEN_PER_LOOK_MAX: usize = 64;
+/// Bytes of the change that tells the time of the following ones.
+const TIME_BYTES: usize = 17;
 
 /// A queue's record of earlier puts.
 #[derive(Debug)]
@@ -50,6 +52,14 @@ impl Memory {
         Self { window, producers: Producers::new(producers_config(options)) }
     }
 
+    pub fn heap_bytes(&self) -> usize {
+        self.window.heap_bytes() + self.producers.heap_bytes()
+    }
+
+    pub fn checkpoint_bytes(&self) -> u64 {
+        (self.window.checkpoint_bytes() + self.producers.checkpoint_bytes()) as u64
+    }
+
     /// Applies changed options of the queue.
     pub fn set_limits(&mut self, options: &QueueOptions, now: Now) {
         self.window.set_limits(options.dedup_ms.into(), options.dedup_messages(), now.ms());
@@ -72,6 +82,8 @@ impl Memory {
         let mut budget = FORGOTTEN_PER_LOOK_MAX;
         self.window.forget_old(now_ms, &mut budget);
         self.producers.forget_old(now_ms, &mut budget);
+        self.window.shrink();
+        self.producers.shrink();
         budget == 0
     }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use ringway_jobs::words::to_json;
 use ringway_protocol::QueueId;
-use ringway_workflows::{Change as Part, Question, Trouble, Workflow};
+use ringway_workflows::{Change as Part, Question, Trouble, Workflow, tree_bytes};
 
 use crate::clock::Now;
 use crate::containers::pages::{ENTRIES, Table};
@@ -13,6 +13,7 @@ use crate::containers::wheel::TimerId;
 use crate::log::changes::Change;
 use crate::log::events::{Event, News};
 use crate::log::piece::Piece;
+use crate::log::records::INSTANCES;
 use crate::log::segments::Segments;
 
 /// Nanoseconds after a start during which a workflow may repeat a message that is already in its
@@ -23,6 +24,8 @@ const RESENT_NS: u64 = 3_600_000_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct Entry {
     pub workflow: Workflow,
+    /// See [`Segments::note_size`].
+    pub peak_bytes: usize,
     /// The armed timer, and its time.
     pub timer: Option<(u64, TimerId)>,
     /// Whether its timer has fired.
@@ -67,22 +70,32 @@ pub(crate) fn change(whole: QueueId, part: Part<'_>) -> Change<'_> {
         }
         Part::Defined { version, text } => Change::Workflow { queue, version, text },
         Part::Part { id, part, bytes } => Change::Instance { queue, id, part, bytes },
+        Part::Records { position, length } => {
+            Change::OutlinedHistory { queue: whole, kind: INSTANCES, position, length }
+        }
+        Part::Packed { rows } => Change::InstancesPacked { queue, rows },
+        Part::Forgotten { below } => Change::InstancesForgotten { queue, below },
         Part::Removed { id } => Change::InstanceGone { queue, id },
     }
 }
 
 impl Entry {
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.workflow.heap_bytes()
+            + self.findings.capacity() * size_of::<(Question, Option<Trouble>)>()
+    }
+
     /// Calls a function of the workflow that records its changes.
     pub(crate) fn act<R>(
         &mut self,
-        slot: u32,
+        queue: QueueId,
         segments: &mut Segments,
         act: impl FnOnce(&mut Workflow, &mut dyn FnMut(Part<'_>)) -> R,
     ) -> R {
+        let slot = queue.slot() as u32;
+        self.workflow.packs = segments.stores_history(slot);
         self.workflow.sheds = segments.cache.is_some() && segments.changes.is_stored(slot);
         self.workflow.stores_origins = segments.changes.allow_owners();
-        // Only checkpoints need more of the queue's id than its slot.
-        let queue = QueueId(slot.into());
         let outcome =
             act(&mut self.workflow, &mut |part| segments.changes.record(|| change(queue, part)));
         for state in self.workflow.take_news() {
@@ -96,6 +109,13 @@ impl Entry {
                 });
             }
         }
+        if self.workflow.has_unpacked() && segments.changes.journal.has_history_room() {
+            let store =
+                &mut |at, record: &[u8]| segments.store_record(queue, INSTANCES, at, record);
+            let rows = &self.workflow.pack(store);
+            segments.changes.record(|| change(queue, Part::Packed { rows }));
+        }
+        segments.note_size(&mut self.peak_bytes, self.workflow.heap_bytes());
         outcome
     }
 }
@@ -114,6 +134,13 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
+    pub fn heap_bytes(&self) -> usize {
+        let earlier = self.earlier.values().map(|it| tree_bytes::<u64, u64>(it.len()));
+        tree_bytes::<(QueueId, u64), bool>(self.withdrawn.len())
+            + tree_bytes::<QueueId, BTreeMap<u64, u64>>(self.earlier.len())
+            + earlier.sum::<usize>()
+    }
+
     /// Notes that the store has taken over from another one, or from its log.
     pub fn resume(&mut self, now: Now) {
         self.resent_until_ns = now.ns + RESENT_NS;

@@ -6,6 +6,7 @@ use super::Workflow;
 use crate::definition::Definition;
 use crate::instance::{Instance, Status};
 use crate::show;
+use crate::size::tree_bytes;
 use crate::words::State;
 
 /// The instances for which clients have waited since they last began to run.
@@ -15,10 +16,15 @@ pub(super) struct Awaited {
     name: String,
     /// Their ids, each with true if its next change is wanted as well as its end.
     ids: BTreeMap<Box<str>, bool>,
+    id_bytes: usize,
     news: Vec<State>,
 }
 
 impl Awaited {
+    pub fn heap_bytes(&self) -> usize {
+        self.name.capacity() + tree_bytes::<Box<str>, bool>(self.ids.len()) + self.id_bytes
+    }
+
     /// Must be called before the instance sheds its payloads.
     pub fn note_change(&mut self, id: &str, definition: &Definition, instance: &Instance) {
         let Some(wants_change) = self.ids.get_mut(id) else { return };
@@ -28,6 +34,7 @@ impl Awaited {
         }
         if has_ended {
             self.ids.remove(id);
+            self.id_bytes -= id.len();
         }
     }
 }
@@ -39,6 +46,7 @@ impl Workflow {
         let runs = self.instances.get(id).is_some_and(|it| it.status == Status::Running);
         if runs {
             name.clone_into(&mut self.awaited.name);
+            self.awaited.id_bytes += if self.awaited.ids.contains_key(id) { 0 } else { id.len() };
             *self.awaited.ids.entry(id.into()).or_default() |= wants_change;
         }
         runs

@@ -149,12 +149,12 @@ impl Workflow {
 
     /// Answers a question about an instance that a step of another workflow has started.
     pub fn answer_parent(&self, id: &str) -> Option<Trouble> {
-        let Some(instance) = self.instances.get(id) else { return Some(Trouble::Gone) };
-        let answer = instance.steps.last().and_then(|step| step.tasks.first());
-        let has_answered = answer.is_some_and(|task| task.progress == Progress::Sent);
+        let Some(instance) = self.instances.get(id) else {
+            return self.packed.get(id).is_none_or(|it| it.has_answered()).then_some(Trouble::Gone);
+        };
         match instance.status {
             Status::Running if self.stuck.contains(id) => Some(Trouble::ChildStuck),
-            _ => has_answered.then_some(Trouble::Gone),
+            _ => instance.has_answered().then_some(Trouble::Gone),
         }
     }
 }

@@ -11,7 +11,7 @@ use super::starting::Beginning;
 use super::{Change, Recorder, Refused, Version, Workflow, refused};
 use crate::advance::Now;
 use crate::definition::Definition;
-use crate::instance::Origin;
+use crate::instance::{Instance, Origin};
 use crate::show;
 use crate::task::Progress;
 use crate::words::{self, Ask, Counts};
@@ -61,7 +61,7 @@ impl Workflow {
                         "its payloads are damaged on the disk: the server's log names the place";
                     return Err(refused(Code::Conflict, why));
                 }
-                let state = show::whole(name, id, (definition, instance));
+                let state = show::whole(name, id, (definition, &instance));
                 Ok(json(serde_json::to_vec(&state)))
             }
             Ask::List(list) => Ok(json(serde_json::to_vec(&self.list(name, list)))),
@@ -114,6 +114,7 @@ impl Workflow {
         record(Change::Defined { version, text });
         let definition = Some(Rc::new(definition));
         self.versions.insert(version, Version { text: text.into(), definition, instances: 0 });
+        self.count_versions();
         self.drop_version(version - 1, record);
         Ok(())
     }
@@ -128,8 +129,8 @@ impl Workflow {
 
     /// Returns true if a step has this result already, because the request was repeated.
     fn has_result(&self, id: &str, at: usize, result: &[u8]) -> bool {
-        let step = self.instances.get(id).and_then(|instance| instance.steps.get(at));
-        step.is_some_and(|step| match &step.tasks[..] {
+        let Ok((instance, _)) = self.find(id) else { return false };
+        instance.steps.get(at).is_some_and(|step| match &step.tasks[..] {
             [task] => task.progress == Progress::Done && *task.text == *result,
             _ => false,
         })
@@ -138,22 +139,27 @@ impl Workflow {
     fn list(&self, name: &str, list: &words::List) -> words::Page {
         let most = if list.limit == 0 { 100 } else { (list.limit as usize).min(PAGE_MAX) };
         let after = (Bound::Excluded(&*list.after), Bound::Unbounded);
-        let mut ids: Box<dyn Iterator<Item = &Rc<str>>> = match list.stuck {
+        let ids: Box<dyn Iterator<Item = &Rc<str>>> = match list.stuck {
             true => Box::new(self.stuck.range::<str, _>(after)),
             false => Box::new(self.instances.range::<str, _>(after).map(|(id, _)| id)),
         };
-        let instances = ids.by_ref().take(most).map(|id| {
-            let instance = &self.instances[id];
-            show::brief(name, id, (self.definition(instance), instance))
+        let rows = self.packed.after(&list.after).take_while(|_| !list.stuck);
+        let (mut ids, mut rows) = (ids.map(|id| &**id).peekable(), rows.peekable());
+        let brief = |id: &str, it: &Instance| show::brief(name, id, (self.definition(it), it));
+        let mut all = std::iter::from_fn(|| {
+            match rows.next_if(|row| ids.peek().is_none_or(|id| row.id < *id)) {
+                Some(row) => Some(brief(row.id, &row.outline())),
+                None => ids.next().map(|id| brief(id, &self.instances[id])),
+            }
         });
-        let instances = instances.collect();
+        let (instances, more) = (all.by_ref().take(most).collect(), all.next().is_some());
         let [running, done, failed, cancelled] = self.counts;
         let stuck = self.stuck.len() as u64;
         words::Page {
             version: self.versions.last_key_value().map_or(0, |(version, _)| *version),
             counts: Counts { running, done, failed, cancelled, stuck },
             instances,
-            more: ids.next().is_some(),
+            more,
         }
     }
 }

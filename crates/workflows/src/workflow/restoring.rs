@@ -7,47 +7,87 @@ use ringway_protocol::Rejection;
 use super::{Change, Marks, Version, Workflow};
 use crate::definition::Definition;
 use crate::instance::{Instance, Part, Shed, UNFIT};
+use crate::packed::Row;
+use crate::size::{SHED_BYTES, Size};
 
 impl Workflow {
     /// Applies a change of another workflow. [`Workflow::lead`] must be called before anything
     /// else is.
     pub fn apply(&mut self, change: Change<'_>) -> Result<(), Rejection> {
+        self.follows = true;
         match change {
-            Change::Defined { version, text: "" } => _ = self.versions.remove(&version),
+            Change::Defined { version, text: "" } => {
+                self.versions.remove(&version);
+                self.count_versions();
+            }
             Change::Defined { version, text } => {
                 let version_of = Version { text: text.into(), definition: None, instances: 0 };
                 self.versions.insert(version, version_of);
+                self.count_versions();
             }
             Change::Part { id, part, bytes } => {
                 let unfit = Rejection::malformed("a workflow has no such part");
                 let part = Part::from_number(part).ok_or(unfit)?;
                 if !self.instances.contains_key(id) {
+                    // A repair may have lost the end of an earlier instance.
+                    self.packed.remove(id);
+                    self.size = self.size + Instance::unknown().size(id.len());
                     self.instances.insert(id.into(), Instance::unknown());
                 }
                 let instance = self.instances.get_mut(id).expect("it was just inserted");
-                instance.set(part, bytes)?;
+                let around = if instance.shed.is_empty() { part } else { Part::Head };
+                let before = instance.size_around(around, id.len());
+                let outcome = instance.set(part, bytes);
+                self.size = self.size + instance.size_around(around, id.len()) - before;
+                outcome?;
             }
             Change::Shed { id, part, hash, length } => {
                 let has =
                     |it: &&mut Instance| Part::from_number(part).is_some_and(|part| it.has(part));
                 let instance = self.instances.get_mut(id).filter(has).ok_or(UNFIT)?;
+                let capacity = instance.shed.capacity();
                 instance.shed.push(Shed { part, hash, length });
+                let heap = (instance.shed.capacity() - capacity) * size_of::<Shed>();
+                let (checkpoint, stored) = (SHED_BYTES + id.len(), length as usize);
+                self.size = self.size + Size { heap, checkpoint, stored };
             }
-            Change::Removed { id } => _ = self.instances.remove(id),
+            Change::Removed { id } => {
+                self.drop_instance(id);
+                self.packed.remove(id);
+            }
+            Change::Records { position, length } => {
+                self.next_position = self.next_position.max(position.saturating_add(length.into()));
+            }
+            Change::Packed { mut rows } => {
+                while !rows.is_empty() {
+                    let row = Row::read(&mut rows).ok_or(UNFIT)?;
+                    self.drop_instance(row.id);
+                    self.packed.insert(&row);
+                    self.next_position = self.next_position.max(row.record().end);
+                }
+            }
+            Change::Forgotten { below } => {
+                let rows = self.packed.oldest_first().take_while(|row| row.position < below);
+                for id in Vec::from_iter(rows.map(|row| row.id.to_owned())) {
+                    self.packed.remove(&id);
+                }
+            }
         }
         Ok(())
+    }
+
+    fn drop_instance(&mut self, id: &str) {
+        if let Some(instance) = self.instances.remove(id) {
+            self.size = self.size - instance.size(id.len());
+        }
     }
 
     /// Returns the instances without a definition, which only lost changes can leave.
     pub fn undefined(&self) -> impl Iterator<Item = &str> {
         let undefined =
             self.instances.iter().filter(|it| !self.versions.contains_key(&it.1.version));
-        undefined.map(|(id, _)| &**id)
-    }
-
-    /// Returns the number of instances.
-    pub fn instance_count(&self) -> usize {
-        self.instances.len()
+        let rows = self.packed.oldest_first().filter(|it| !self.versions.contains_key(&it.version));
+        undefined.map(|(id, _)| &**id).chain(rows.map(|row| row.id))
     }
 
     /// Makes a workflow usable that has only applied changes.
@@ -56,12 +96,19 @@ impl Workflow {
             version.definition = Some(Rc::new(Definition::restore(&version.text)?));
             version.instances = 0;
         }
+        self.count_versions();
+        for row in self.packed.oldest_first() {
+            let version = self.versions.get_mut(&row.version);
+            version.ok_or("an instance has no definition")?.instances += 1;
+            self.counts[row.status() as usize] += 1;
+        }
+        (self.follows, self.size) = (false, Size::default());
         let ids: Vec<Rc<str>> = self.instances.keys().cloned().collect();
         for id in ids {
             let instance = &self.instances[&id];
             let version = self.versions.get_mut(&instance.version);
             version.ok_or("an instance has no definition")?.instances += 1;
-            let marks = Marks::of(instance);
+            let marks = Marks::of(&id, instance);
             self.mark(&id, Marks::default(), marks);
         }
         Ok(())
@@ -83,6 +130,10 @@ impl Workflow {
                 visit(Change::Shed { id, part, hash, length })?;
             }
         }
-        Ok(())
+        let end = (self.next_position > 0).then_some(self.next_position..self.next_position);
+        for run in self.packed.runs().chain(end) {
+            visit(Change::Records { position: run.start, length: (run.end - run.start) as u32 })?;
+        }
+        self.packed.encoded().try_for_each(|rows| visit(Change::Packed { rows: &rows }))
     }
 }

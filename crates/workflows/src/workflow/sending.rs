@@ -74,6 +74,7 @@ impl Workflow {
         record: Recorder<'_>,
     ) {
         self.change(&ticket.id, now, record, |turn| {
+            turn.instance.leaving = turn.instance.leaving.saturating_sub(1);
             let (at, task) = ticket.place;
             if let Some(state) = ticket.find(turn.instance) {
                 state.note_sent(stored);
@@ -90,6 +91,7 @@ impl Workflow {
     /// Notes why a queue has refused a message. [`Workflow::try_again`] makes it due again.
     pub fn refused(&mut self, ticket: &Ticket, why: &str, now: Now) {
         let noted = self.change(&ticket.id, now, &mut |_| (), |turn| {
+            turn.instance.leaving = turn.instance.leaving.saturating_sub(1);
             let task = ticket.find(turn.instance)?;
             (task.progress, task.text) = (Progress::Refused, why.as_bytes().into());
             Some(())
@@ -165,6 +167,7 @@ impl Turn<'_> {
         }
         let Outgoing { queue, record, is_answer } = message(of, (id, flow), place, lists)?;
         self.instance.task(place).progress = Progress::Leaving;
+        self.instance.leaving += 1;
         let ticket = Ticket { queue: queue.into(), is_answer, id: id.clone(), place, attempt };
         Ok(Some(Send { ticket, record }))
     }

@@ -1,10 +1,9 @@
-//! Instances that cannot change any more drop their long inputs and results, which the log of the
+//! Finished instances that are not packed drop their long inputs and results, which the log of the
 //! server has. A request that needs them gets them back for a moment.
 
-use super::Workflow;
+use super::{Marks, Workflow};
 use crate::instance::{Instance, Part, Shed};
 use crate::task::Progress;
-use crate::words::Ask;
 
 /// Bytes of the shortest part that is shed. Shorter ones need less memory than a reference.
 pub const SHED_BYTES_MIN: usize = 512;
@@ -50,19 +49,14 @@ impl Instance {
 impl Workflow {
     /// Drops the long inputs and results of an instance, unless it still needs them.
     pub fn shed(&mut self, id: &str) {
-        self.instances.get_mut(id).into_iter().for_each(|instance| instance.shed(id));
+        if self.instances.get(id).is_some_and(|it| !it.status.is_open()) {
+            self.resize(id, |instance| instance.shed(id));
+        }
     }
 
-    /// Returns the id of the instance whose shed parts a request needs, if there is one.
-    pub fn needs_payloads<'a>(&self, ask: &'a Ask) -> Option<&'a str> {
-        let id = match ask {
-            Ask::Show(id) => id,
-            Ask::Wait(wait) => &wait.id,
-            Ask::Signal(step) | Ask::Complete(step) => &step.id,
-            _ => return None,
-        };
-        let instance = self.instances.get(&**id)?;
-        (!instance.shed.is_empty() && !instance.is_damaged).then_some(id)
+    /// Returns true if an instance has shed parts that can be read.
+    pub fn needs_payloads(&self, id: &str) -> bool {
+        self.instances.get(id).is_some_and(|it| !it.shed.is_empty() && !it.is_damaged)
     }
 
     /// Returns the parts that an instance has shed.
@@ -73,13 +67,28 @@ impl Workflow {
     /// Gives an instance the encodings of its shed parts, one after the other. `None` means that
     /// they are damaged. Does nothing if these are the parts of an earlier instance with this id.
     pub fn load(&mut self, id: &str, bytes: Option<&[u8]>) {
+        self.resize(id, |instance| {
+            let Some(mut bytes) = bytes else { return instance.is_damaged = true };
+            for shed in instance.shed.clone() {
+                let encoded = bytes.split_off(..shed.length as usize);
+                let Some(encoded) = encoded.filter(|it| part_hash(id, it) == shed.hash) else {
+                    return;
+                };
+                let part = Part::from_number(shed.part).expect("it was checked when it was shed");
+                instance.set(part, encoded).expect("the instance had this part");
+            }
+        });
+    }
+
+    /// Changes which parts of an instance are in memory.
+    fn resize(&mut self, id: &str, change: impl FnOnce(&mut Instance)) {
         let Some(instance) = self.instances.get_mut(id) else { return };
-        let Some(mut bytes) = bytes else { return instance.is_damaged = true };
-        for shed in instance.shed.clone() {
-            let encoded = bytes.split_off(..shed.length as usize);
-            let Some(encoded) = encoded.filter(|it| part_hash(id, it) == shed.hash) else { return };
-            let part = Part::from_number(shed.part).expect("it was checked when it was shed");
-            instance.set(part, encoded).expect("the instance had this part");
+        let before = Marks::of(id, instance);
+        change(instance);
+        let after = Marks::of(id, instance);
+        match self.instances.get_key_value(id).filter(|_| !self.follows) {
+            Some((id, _)) => self.mark(&id.clone(), before, after),
+            None => self.size = self.size + after.size - before.size,
         }
     }
 

@@ -55,7 +55,7 @@ impl Workflow {
             (self.stores_origins && origin != Origin::default()).then(|| origin.into());
         last.instances += 1;
         let shared: Rc<str> = id.into();
-        self.mark(&shared, Marks::default(), Marks::of(&instance));
+        self.mark(&shared, Marks::default(), Marks::of(id, &instance));
         self.instances.insert(shared, instance);
         self.change(id, now, record, |turn| {
             turn.changed.extend([Part::Head, Part::Input, Part::Origin]);
@@ -83,12 +83,15 @@ impl Workflow {
             let first = correlation.map_or_else(|| sequence.to_string(), str::to_owned);
             let others = (1..).map(|number| format!("{sequence}-{number}"));
             let mut ids = [first].into_iter().chain(others);
-            ids.find(|id| !self.instances.contains_key(&**id)).expect("there are more numbers")
+            ids.find(|id| self.origin(id).is_none()).expect("there are more numbers")
         });
         let is_new = self.start(&id, beginning, now, record) == Ok(true);
         // Another caller does not get the result, because it may not be allowed to read it.
         let first = self.instances.get(&*id).and_then(|instance| instance.caller.as_deref());
-        if let Some(caller) = caller.filter(|caller| !is_new && Some(caller) != first) {
+        let is_first = |caller: &Caller| {
+            Some(caller) == first || self.packed.get(&id).is_some_and(|it| it.has_caller(caller))
+        };
+        if let Some(caller) = caller.filter(|caller| !is_new && !is_first(caller)) {
             let why = format!("the workflow has an instance '{id}' already");
             let answer = answer((&caller, &id), true, why.as_bytes());
             self.rebuffs.extend(answer.map(Send::without_task));

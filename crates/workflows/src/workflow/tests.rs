@@ -342,7 +342,7 @@ proptest! {
             }
             let marks = |workflow: &Workflow| {
                 let all = workflow.instances.iter();
-                all.map(|(id, instance)| (id.to_string(), Marks::of(instance))).collect::<Vec<_>>()
+                all.map(|(id, it)| (id.to_string(), Marks::of(id, it))).collect::<Vec<_>>()
             };
             let stuck = marks(&plane.workflow).iter().filter(|(_, marks)| marks.is_stuck).count();
             prop_assert_eq!(stuck, plane.workflow.stuck.len());

@@ -44,7 +44,11 @@ impl Performer {
         self.may_control(origin.identity.user, queue, &ask)?;
         let owner = self.owner_in(origin.identity.user, queue);
         let store = self.stores.of(queue);
+        store.check_job(queue, &ask)?;
         let reply = match ask {
+            Ask::Jobs(list) => {
+                Ok(Some(to_json(&store.list_jobs(queue, &list, owner.as_deref(), now)?)))
+            }
             Ask::Wait(wait) => {
                 Ok(store.wait_for_job(queue, (&wait, owner.as_deref()), origin, now)?)
             }
@@ -74,14 +78,11 @@ impl Performer {
         queue: QueueId,
         ask: Ask,
     ) -> Result<String, Refused> {
-        let (owner, gate) = (self.owner_in(user, queue), Rc::clone(&self.gate));
+        let gate = Rc::clone(&self.gate);
         let (now, store) = (self.now, self.stores.of(queue));
         let mut schedule = match ask {
             Ask::Begin(job) => return Ok(to_json(&store.begin(queue, &job, now)?)),
             Ask::Postpone(job) => return Ok(to_json(&store.postpone(queue, &job, now)?)),
-            Ask::Jobs(list) => {
-                return Ok(to_json(&store.list_jobs(queue, &list, owner.as_deref(), now)?));
-            }
             Ask::Summary {} => return Ok(to_json(&store.summary(queue, now)?)),
             Ask::Declare(declare) => return self.patch(user, &Patching::Declare(declare)),
             Ask::Alter(patch) => return self.patch(user, &Patching::Alter(queue, patch)),
@@ -94,7 +95,7 @@ impl Performer {
             Ask::Watch {} => return Ok(to_json(&store.watch(queue)?)),
             Ask::Show(id) => return Ok(to_json(&store.job(queue, &id, now)?)),
             Ask::Cancel(id) => return Ok(to_json(&store.cancel_job(queue, &id, now)?)),
-            Ask::Wait(_) | Ask::WaitWatch(_) | Ask::Move(_) | Ask::Retry(_) => {
+            Ask::Wait(_) | Ask::WaitWatch(_) | Ask::Move(_) | Ask::Retry(_) | Ask::Jobs(_) => {
                 unreachable!("these may wait")
             }
             Ask::Delete(id) => return Ok(to_json(&store.delete_job(queue, &id, now)?)),

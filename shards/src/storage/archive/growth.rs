@@ -67,8 +67,6 @@ pub(super) struct Growth {
     lacks_checkpoint_room: AtomicBool,
     may_copy: AtomicBool,
     is_stuck: AtomicBool,
-    /// On a full disk: the bytes that the outcomes of jobs have in a checkpoint.
-    outcome_bytes: AtomicU64,
     /// Whether all logs are quiet, and the bytes in the current files of those that are.
     is_quiet: AtomicBool,
     quiet_bytes: AtomicU64,
@@ -91,7 +89,6 @@ impl Default for Growth {
             lacks_checkpoint_room: AtomicBool::new(false),
             may_copy: AtomicBool::new(true),
             is_stuck: AtomicBool::new(false),
-            outcome_bytes: AtomicU64::new(0),
             is_quiet: AtomicBool::new(true),
             quiet_bytes: AtomicU64::new(0),
             thread: OnceLock::new(),
@@ -199,15 +196,6 @@ impl Archive {
     #[inline]
     pub(crate) fn moved_bytes_max(&self) -> [usize; 2] {
         self.growth.moved_bytes_max.each_ref().map(|bytes| bytes.load(Relaxed))
-    }
-
-    /// Replaces the bytes of outcomes that a shard has counted. Returns which share of them fits
-    /// into the next checkpoint, if not all do. Without a checkpoint, no room would ever return.
-    pub(crate) fn count_outcomes(&self, counted: &mut u64, bytes: u64) -> Option<f64> {
-        let more = bytes.wrapping_sub(std::mem::replace(counted, bytes));
-        let all = self.growth.outcome_bytes.fetch_add(more, Relaxed).wrapping_add(more);
-        (all > LOG_START_BYTES && self.moved_bytes_max()[1] < LOG_START_BYTES as usize)
-            .then_some(0.5)
     }
 
     /// Names the doorbells of the shards, which are rung when their logs can continue.

@@ -32,6 +32,12 @@ pub fn write(text: &mut String, stats: &[ShardStats]) {
     for (shard, stats) in shards() {
         write_durations(text, SYNCS, &format!("shard=\"{shard}\""), &stats.syncs);
     }
+    let name = "ringway_history_forgotten_total";
+    describe(text, name, "counter", "Finished jobs and instances that were forgotten early.");
+    for (shard, stats) in shards() {
+        let count = stats.forgotten_history().get();
+        add(text, format_args!("{name}{{shard=\"{shard}\"}} {count}\n"));
+    }
     describe(text, REFUSED, "counter", "Refused requests, by the code of the refusal.");
     for (shard, stats) in shards() {
         for code in Code::ALL {

@@ -10,6 +10,7 @@ use ringway_workflows::Change as Part;
 use super::{Loss, Salvage};
 use crate::log::cache::{Key, StoredRun};
 use crate::log::logs::priority_of;
+use crate::log::records::{INSTANCES, run_of};
 use crate::store::Store;
 
 /// Returns the positions of a run that cannot be read, in order.
@@ -37,6 +38,7 @@ impl Salvage {
                 }
             }
             self.remove_broken_instances(queue, check);
+            self.remove_broken_notes(queue, check);
         }
         for key in blobs {
             if let Key::Blob(id) = key {
@@ -98,6 +100,15 @@ impl Salvage {
         sequences.into_iter().collect()
     }
 
+    fn remove_broken_notes(&mut self, queue: QueueId, check: Check<'_>) {
+        let found = self.store.catalog.at_mut(queue.slot() as u32);
+        let queue = found.name.as_str().to_owned();
+        let Some(jobs) = found.jobs_in(None) else { return };
+        let lost = Vec::from_iter(jobs.record_runs().into_iter().flat_map(check));
+        let ids = jobs.lose_records(|record| overlaps(&lost, record));
+        self.losses.extend(ids.into_iter().map(|id| Loss::Outcome { queue: queue.clone(), id }));
+    }
+
     fn remove_broken_instances(&mut self, queue: QueueId, check: Check<'_>) {
         let slot = queue.slot() as u32;
         let Some(entry) = self.store.workflows.all.get(&slot) else { return };
@@ -110,10 +121,20 @@ impl Salvage {
             }
             Ok::<_, Infallible>(())
         });
+        let runs = entry.workflow.record_runs().map(|run| run_of(queue, INSTANCES, run));
+        let lost = Vec::from_iter(runs.flat_map(check));
+        let records = entry.workflow.records().filter(|(_, record)| overlaps(&lost, record));
+        broken.extend(records.map(|(id, _)| id.to_owned()));
         for id in broken {
             self.store.change_workflow(slot, Part::Removed { id: &id }).expect("it exists");
             let queue = self.store.catalog.at(slot).name.as_str().to_owned();
             self.losses.push(Loss::Instance { queue, id });
         }
     }
+}
+
+/// Returns true if a record has any of the lost positions, which ascend.
+fn overlaps(lost: &[Range<u64>], record: &Range<u64>) -> bool {
+    let next = lost.get(lost.partition_point(|it| it.end <= record.start));
+    next.is_some_and(|it| it.start < record.end)
 }

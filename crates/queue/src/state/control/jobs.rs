@@ -5,6 +5,8 @@
 //! which [`Jobs::apply`] carries out in the store that leads and in those that follow.
 
 mod letters;
+pub(crate) mod notes;
+mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -12,21 +14,21 @@ use std::rc::Rc;
 use ringway_jobs::words;
 use ringway_jobs::words::{Failure, LabelledJob, State, to_json};
 use ringway_memory::prefetch;
-use ringway_protocol::Record;
+use ringway_protocol::{QueueId, Record};
 use ringway_workflows::words::fields;
 
+use self::notes::{NoteTable, Place};
 use super::label::Label;
 use crate::containers::index::Index;
 use crate::containers::pages::{ENTRIES, Table};
 use crate::containers::slab::{Links, List, NIL, Slab};
-use crate::limits::{
-    FIRST_ENDS_MAX, JOB_ERRORS_MAX, JOB_NOTES_BYTES_MAX, OUTCOMES_MAX, WAIT_TOKENS_MAX,
-};
+use crate::limits::{FIRST_ENDS_MAX, JOB_NOTES_BYTES_MAX, OUTCOMES_MAX, WAIT_TOKENS_MAX};
 use crate::log::changes;
 use crate::log::changes::job::{Job, OUTCOMES};
 use crate::log::changes::{Change, Changes};
 use crate::log::events::{Event, News};
 use crate::log::job_ends::JobEnd;
+use crate::log::segments::Segments;
 use crate::state::shrinking::is_oversized;
 
 /// A job that ends this much later than now has ended while the clock was wrong.
@@ -40,12 +42,9 @@ const OVERDUE_MS: u64 = 50;
 /// Outcomes are forgotten up to this much later, so that many share a change.
 const FORGET_MS: u64 = 500;
 
-/// Bytes of an outcome in a checkpoint, without its labels.
-const OUTCOME_BYTES: usize = 48;
-
 /// Memory is prefetched so many jobs ahead.
 const PREFETCHED: usize = 16;
-/// While memory is short, the limits on outcomes are divided by this.
+/// While memory is short, the limit on the notes of unfinished jobs is divided by this.
 const SHORT_DIVISOR: usize = 64;
 
 /// What [`Change::JobNoted`] does to a job.
@@ -67,30 +66,13 @@ pub(crate) mod noted {
     pub const MOVED_ON: u8 = 8;
 }
 
-/// What workers and users have said about a job.
-#[derive(Default, Debug)]
-pub(crate) struct Notes {
-    pub errors: Vec<Failure>,
-    pub progress: Option<Box<[u8]>>,
-    pub result: Option<Box<[u8]>>,
-    pub dropped_result_bytes: u64,
-    pub is_cancelled: bool,
-}
-
-impl Notes {
-    fn bytes(&self) -> usize {
-        let errors = self.errors.iter().map(|it| size_of::<Failure>() + it.error.len());
-        let payloads = self.progress.iter().chain(&self.result).map(|it| it.len());
-        size_of::<(u128, Self)>() + errors.chain(payloads).sum::<usize>()
-    }
-}
-
 type Slot = (Job, Links, Vec<u8>);
 
 /// The jobs of one queue.
 #[derive(Debug)]
 pub(crate) struct Jobs {
-    /// The slot of the queue, and the seed for its ids.
+    /// The queue, its slot, and the seed for its ids.
+    id: QueueId,
     queue: u32,
     seed: u64,
     /// The index of the group in which jobs are followed: the oldest one.
@@ -113,12 +95,18 @@ pub(crate) struct Jobs {
     /// The jobs in both lists, and the bytes of their labels.
     finished_count: usize,
     label_bytes: usize,
+    /// The memory for the labels of all slots.
+    label_capacity: usize,
+    /// How many dead jobs are kept, plus how many letters have moved on.
+    marks: usize,
+    /// The most jobs since the last review of the size, and see [`Segments::note_size`].
+    peak_len: usize,
+    peak_bytes: usize,
     /// How many jobs have ended in this process with each of the [`OUTCOMES`].
     pub ended: [u64; OUTCOMES.len()],
     /// Outcomes that [`Jobs::record_ends`] has not recorded yet, and their labels.
     unrecorded: (Vec<Job>, Vec<u8>),
-    notes: BTreeMap<u128, Notes>,
-    notes_bytes: usize,
+    pub notes: NoteTable,
     /// The ids of notes without a job, which a purge leaves if a restart interrupts it. A store
     /// records nothing while it takes over, so they are forgotten before the next put.
     orphans: Vec<u128>,
@@ -127,6 +115,7 @@ pub(crate) struct Jobs {
     /// The ids for which a client has waited, by their hashes. One stays as long as an end of it is
     /// kept, so that the latest kept end is always that of its latest job.
     awaited: BTreeMap<u128, Awaited>,
+    awaited_bytes: usize,
     /// How many more ends are announced although no wait for them is known.
     unawaited_ends: u32,
     /// The ends of such jobs, until the store collects them.
@@ -138,28 +127,26 @@ struct Awaited {
     id: Rc<str>,
     /// The tokens of the waits for its unfinished job.
     tokens: Vec<u64>,
+    /// The records with the errors of its earlier runs, by their positions. Its end cannot wait for
+    /// the disk.
+    records: Vec<(u64, Rc<[u8]>)>,
+}
+
+impl Awaited {
+    fn heap_bytes(&self) -> usize {
+        let shared = |bytes: usize| if bytes == 0 { 0 } else { 16 + bytes.next_multiple_of(8) };
+        let records = self.records.iter().map(|it| size_of_val(it) + shared(it.1.len()));
+        shared(self.id.len()) + self.tokens.capacity() * size_of::<u64>() + records.sum::<usize>()
+    }
 }
 
 impl Jobs {
-    /// Estimates the bytes of the outcomes and notes, with their index.
-    pub fn stored_bytes(&self) -> usize {
-        let letters = self.letters.len() * 2 * size_of::<letters::Entry>();
-        self.finished_count * (size_of::<Slot>() + 40)
-            + letters
-            + self.label_bytes
-            + self.notes_bytes
-    }
-
-    /// Estimates the bytes of the outcomes and notes in a checkpoint.
-    pub fn checkpoint_bytes(&self) -> usize {
-        self.finished_count * OUTCOME_BYTES + self.label_bytes + self.notes_bytes
-    }
-
-    pub fn new(queue: u32, seed: u64, group: usize) -> Self {
+    pub fn new(id: QueueId, seed: u64, group: usize) -> Self {
         let (slots, finished, unrecorded, notes, cancelling) = Default::default();
         let index = Index::default();
         Self {
-            queue,
+            id,
+            queue: id.slot() as u32,
             seed,
             group,
             track_ms: 0,
@@ -172,10 +159,14 @@ impl Jobs {
             letters: BTreeSet::new(),
             finished_count: 0,
             label_bytes: 0,
+            label_capacity: 0,
+            marks: 0,
+            peak_len: 0,
+            peak_bytes: 0,
             ended: Default::default(),
             unrecorded,
             notes,
-            notes_bytes: 0,
+            awaited_bytes: 0,
             orphans: Vec::new(),
             cancelling,
             awaited: BTreeMap::new(),
@@ -236,10 +227,19 @@ impl Jobs {
     }
 
     /// Describes a job, without the facts that only the message of an unfinished one tells.
-    pub fn describe(&self, id: &str, job: &Job, label: Label<'_>) -> LabelledJob {
+    pub fn describe(
+        &self,
+        id: &str,
+        job: &Job,
+        label: Label<'_>,
+        cache: Option<&Segments>,
+    ) -> LabelledJob {
         let Job { state, attempts, put_ms, .. } = *job;
-        let none = Notes::default();
-        let notes = self.notes.get(&job.id).unwrap_or(&none);
+        let notes = self.notes.of(job.id, |place| {
+            let mut held = self.awaited.get(&job.id).into_iter().flat_map(|it| &it.records);
+            let held = held.find(|it| it.0 == place.position).map(|it| it.1.clone());
+            held.or_else(|| cache?.cached_record(self.run_of(place)))
+        });
         let (result, result_base64) = notes.result.as_deref().map(fields).unwrap_or_default();
         let mut shown = LabelledJob::default();
         let has_message = state == State::Dead && job.pending().is_none() || !state.is_finished();
@@ -250,7 +250,7 @@ impl Jobs {
             sequence: has_message.then_some(job.sequence),
             put_ms,
             ended_ms: state.is_finished().then_some(job.ended_ms),
-            errors: notes.errors.clone(),
+            errors: notes.errors,
             progress: notes.progress.as_deref().map(|it| String::from_utf8_lossy(it).into()),
             result,
             result_base64,
@@ -308,6 +308,7 @@ impl Jobs {
             let list = if self[slot].is_kept { &mut self.kept } else { &mut self.finished };
             list.unlink(&mut self.slots, slot, |it| &mut it.1);
             self.finished_count -= 1;
+            self.marks -= usize::from(self[slot].is_kept) + usize::from(self[slot].is_moving);
             self.label_bytes -= self.slots[slot].2.len();
             self.slots[slot].2.clear();
         }
@@ -342,6 +343,10 @@ impl Jobs {
         let mut old = std::mem::take(&mut self.slots);
         (self.index, self.kept, self.finished) = (Index::default(), List::EMPTY, List::EMPTY);
         (self.last_added, self.reviewed) = (NIL, NIL);
+        self.label_capacity = finished.iter().map(|it| old[*it].2.capacity()).sum();
+        self.unrecorded.0.shrink_to_fit();
+        self.unrecorded.1.shrink_to_fit();
+        self.news.shrink_to_fit();
         for job in unfinished {
             let slot = self.add(job.id, job.sequence);
             self[slot] = job;
@@ -363,15 +368,10 @@ impl Jobs {
 
     /// Marks the cancelled jobs again, and finds the notes without a job.
     pub fn review_notes(&mut self) {
-        self.orphans.clear();
-        for (id, notes) in &self.notes {
-            match self.find(*id).map(|slot| self[slot]) {
-                None => self.orphans.push(*id),
-                Some(job) if notes.is_cancelled && !job.state.is_finished() => {
-                    self.cancelling.insert(job.sequence);
-                }
-                Some(_) => {}
-            }
+        self.orphans = self.notes.ids().filter(|id| self.find(*id).is_none()).collect();
+        for id in &self.notes.cancelled {
+            let job = self.find(*id).map(|slot| self[slot]).filter(|it| !it.state.is_finished());
+            self.cancelling.extend(job.map(|job| job.sequence));
         }
     }
 
@@ -397,7 +397,7 @@ impl Jobs {
                 self.unrecorded.0.push(outcome);
                 self.unrecorded.1.extend_from_slice(&self.slots[slot].2);
             }
-        } else if self.notes.contains_key(&outcome.id) {
+        } else if self.notes.contains(outcome.id) {
             self.mark(outcome.id, noted::FORGOTTEN, changes);
         } else {
             self.remove(slot);
@@ -411,9 +411,13 @@ impl Jobs {
             self.unawaited_ends -= 1;
             self.awaited.entry(outcome.id).or_default();
         }
-        let Some(Awaited { id, tokens }) = self.awaited.get_mut(&outcome.id) else { return };
-        let (id, tokens) = (id.clone(), std::mem::take(tokens));
-        let mut job = self.describe(&id, &outcome, label);
+        let Some(id) = self.awaited.get(&outcome.id).map(|it| it.id.clone()) else { return };
+        let mut job = self.describe(&id, &outcome, label, None);
+        let rest = Awaited { id: id.clone(), ..Awaited::default() };
+        self.awaited_bytes += rest.heap_bytes();
+        let awaited = self.awaited.insert(outcome.id, rest).expect("it was just found");
+        self.awaited_bytes -= awaited.heap_bytes();
+        let tokens = awaited.tokens;
         if has_moved {
             let error = "it was moved to another queue, or its queue was renamed";
             job.job.errors.push(Failure {
@@ -434,11 +438,16 @@ impl Jobs {
     }
 
     /// Lets an unfinished job announce its end.
-    pub fn await_end(&mut self, id: &str, token: Option<u64>) {
-        let awaited = self.awaited.entry(self.hash(id.as_bytes())).or_default();
+    pub fn await_end(&mut self, id: &str, token: Option<u64>, segments: &Segments) {
+        let hash = self.hash(id.as_bytes());
+        let cached = |it: Place| Some((it.position, segments.cached_record(self.run_of(it))?));
+        let records = self.notes.places(hash).filter_map(cached).collect();
+        let awaited = self.awaited.entry(hash).or_default();
+        self.awaited_bytes -= awaited.heap_bytes();
         let tokens = &mut awaited.tokens;
         tokens.extend(token.filter(|it| tokens.len() < WAIT_TOKENS_MAX && !tokens.contains(it)));
-        awaited.id = id.into();
+        (awaited.id, awaited.records) = (id.into(), records);
+        self.awaited_bytes += awaited.heap_bytes();
     }
 
     /// Returns false if a wait has certainly not found the unfinished job of an id here.
@@ -455,7 +464,7 @@ impl Jobs {
     /// Stops announcing the ends of an id, unless it has an unfinished job.
     pub fn stop_awaiting(&mut self, hash: u128) {
         if !self.has_unfinished(hash) {
-            self.awaited.remove(&hash);
+            self.awaited_bytes -= self.awaited.remove(&hash).map_or(0, |it| it.heap_bytes());
         }
     }
 
@@ -468,6 +477,7 @@ impl Jobs {
         self[slot] = outcome;
         self.finished.append(&mut self.slots, slot, |it| &mut it.1);
         self.finished_count += 1;
+        self.notes.end(outcome.id);
     }
 
     #[inline]
@@ -475,7 +485,9 @@ impl Jobs {
         let bytes = &mut self.slots[slot].2;
         self.label_bytes -= bytes.len();
         bytes.clear();
+        self.label_capacity -= bytes.capacity();
         label.write(bytes);
+        self.label_capacity += bytes.capacity();
         self.label_bytes += bytes.len();
     }
 
@@ -576,43 +588,49 @@ impl Jobs {
     /// Forgets old outcomes before a put, since the timer alone falls behind a busy queue. The new
     /// jobs then get slots that are in the cache.
     pub fn make_room(&mut self, jobs: u32, wall_ms: u64, changes: &mut Changes) {
+        self.peak_len = self.peak_len.max(self.slots.len() + jobs as usize);
         if self.next_look_ms(wall_ms).is_some_and(|in_ms| in_ms < FORGET_MS - OVERDUE_MS) {
             self.forget_old(TOGETHER_MIN.max(jobs as usize), wall_ms, changes);
         }
     }
 
-    /// Returns true if the notes of unfinished jobs alone exceed the limit, so that forgetting
-    /// outcomes makes no room.
+    /// Returns true if the notes of unfinished jobs exceed their limit. `share` is set while memory
+    /// is short.
     pub fn has_too_many_notes(&self, share: Option<usize>) -> bool {
-        self.is_over(share) && self.finished_count == 0
-    }
-
-    /// Returns true if there are too many outcomes or notes. `share` is set while memory is short.
-    fn is_over(&self, share: Option<usize>) -> bool {
-        let divisor = if share.is_some() { SHORT_DIVISOR } else { 1 };
-        self.finished_count > OUTCOMES_MAX / divisor
-            || self.notes_bytes > JOB_NOTES_BYTES_MAX / divisor
-            || share.is_some_and(|share| self.stored_bytes() > share)
+        let short = share.map(|share| share.min(JOB_NOTES_BYTES_MAX / SHORT_DIVISOR));
+        self.notes.open_size().heap > short.unwrap_or(JOB_NOTES_BYTES_MAX)
     }
 
     /// Forgets notes without a job, and some of the oldest outcomes if there are too many.
-    pub fn forget_excess(&mut self, share: Option<usize>, changes: &mut Changes) {
-        while let Some(id) = self.orphans.pop() {
+    pub fn forget_excess(&mut self, changes: &mut Changes) {
+        for id in std::mem::take(&mut self.orphans) {
             self.mark(id, noted::FORGOTTEN, changes);
         }
-        self.forget_while(|it| it.is_over(share), changes);
+        let is_over = |it: &Self| {
+            it.finished_count > OUTCOMES_MAX || it.notes.resident_bytes() > JOB_NOTES_BYTES_MAX
+        };
+        if is_over(self) {
+            self.forget_while(2 * TOGETHER_MAX, is_over, changes);
+        }
     }
 
-    /// Forgets some of the oldest outcomes, as long as `is_over` holds.
-    pub fn forget_while(&mut self, is_over: impl Fn(&Self) -> bool, changes: &mut Changes) {
+    /// Forgets up to `most` of the oldest outcomes early, as long as `is_over` holds. Returns their
+    /// number.
+    pub fn forget_while(
+        &mut self,
+        most: usize,
+        is_over: impl Fn(&Self) -> bool,
+        changes: &mut Changes,
+    ) -> usize {
         // Jobs that are only kept for their letters are the oldest ones.
-        for _ in 0..TOGETHER_MAX {
-            if self.kept.is_empty() || !is_over(self) {
-                break;
-            }
+        let mut count = 0;
+        while count < most && !self.kept.is_empty() && is_over(self) {
             self.mark(self[self.kept.first].id, noted::FORGOTTEN, changes);
+            count += 1;
         }
-        self.forget(2 * TOGETHER_MAX, is_over, changes);
+        count += self.forget(most - count, is_over, changes);
+        changes.journal.note_forgotten(count);
+        count
     }
 
     /// Like [`Jobs::remove_oldest`], and records that.
@@ -640,19 +658,16 @@ impl Jobs {
                 ahead = links.next;
             }
             if !self.notes.is_empty() {
-                self.take_notes(self[self.finished.first].id);
+                self.notes.take(self[self.finished.first].id);
             }
             self.remove(self.finished.first);
             count += 1;
         }
         if count > 0 && self.slots.is_empty() {
-            (self.slots, self.index) = Default::default();
+            (self.slots, self.index, self.label_capacity) = Default::default();
+            self.unrecorded = Default::default();
         }
         count
-    }
-
-    fn take_notes(&mut self, id: u128) -> Notes {
-        self.notes.remove(&id).inspect(|it| self.notes_bytes -= it.bytes()).unwrap_or_default()
     }
 
     /// Carries out a change. Returns `None` if it does not fit.
@@ -679,8 +694,10 @@ impl Jobs {
             Change::JobNoted { id, what: what @ (noted::KEPT | noted::MOVED_ON), .. } => {
                 let slot = self.find(id).filter(|slot| self[*slot].state == State::Dead)?;
                 if what == noted::MOVED_ON {
-                    self[slot].is_moving = true;
+                    let was_moving = std::mem::replace(&mut self[slot].is_moving, true);
+                    self.marks += usize::from(!was_moving);
                 } else if !std::mem::replace(&mut self[slot].is_kept, true) {
+                    self.marks += 1;
                     self.finished.unlink(&mut self.slots, slot, |it| &mut it.1);
                     self.kept.append(&mut self.slots, slot, |it| &mut it.1);
                 }
@@ -690,31 +707,26 @@ impl Jobs {
                 (removed == count as usize).then_some(())?;
             }
             Change::JobNoted { id, what, attempt, at_ms, bytes, .. } => {
-                let mut notes = self.take_notes(id);
+                let slot = self.find(id);
                 match what {
-                    noted::ERROR => {
-                        let error = String::from_utf8_lossy(bytes).into();
-                        notes.errors.push(Failure { attempt, at_ms, error });
-                        notes.errors.drain(..notes.errors.len().saturating_sub(JOB_ERRORS_MAX));
+                    noted::ERROR..=noted::DROPPED_RESULT => {
+                        let is_finished = slot.is_some_and(|slot| self[slot].state.is_finished());
+                        self.notes.add(id, (what, attempt, at_ms, bytes), is_finished);
                     }
-                    noted::PROGRESS => notes.progress = Some(bytes.into()),
-                    noted::RESULT => notes.result = Some(bytes.into()),
-                    noted::DROPPED_RESULT => notes.dropped_result_bytes = at_ms,
-                    noted::CANCELLED => notes.is_cancelled = true,
-                    noted::FORGOTTEN | noted::REPLAYED => {
-                        self.find(id).into_iter().for_each(|slot| self.remove(slot));
-                        if what == noted::FORGOTTEN {
-                            return Some(());
-                        }
-                        notes = Notes { errors: notes.errors, ..Notes::default() };
+                    noted::CANCELLED => {
+                        self.notes.cancelled.insert(id);
+                        slot.into_iter().for_each(|slot| self.list_letter(slot));
                     }
+                    noted::FORGOTTEN => _ = self.notes.take(id),
+                    noted::REPLAYED => self.notes.replay(id),
                     _ => return None,
                 }
-                self.notes_bytes += notes.bytes();
-                self.notes.insert(id, notes);
-                if let Some(slot) = self.find(id).filter(|_| what == noted::CANCELLED) {
-                    self.list_letter(slot);
+                if matches!(what, noted::FORGOTTEN | noted::REPLAYED) {
+                    slot.into_iter().for_each(|slot| self.remove(slot));
                 }
+            }
+            Change::JobPacked { id, what, position, length, .. } => {
+                self.notes.add_place(id, Place { position, length, what });
             }
             _ => return None,
         }
@@ -747,21 +759,7 @@ impl Jobs {
                 }
             }
         }
-        for (id, notes) in &self.notes {
-            let errors = notes.errors.iter();
-            let errors = errors.map(|it| (noted::ERROR, it.attempt, it.at_ms, it.error.as_bytes()));
-            let dropped = notes.dropped_result_bytes;
-            let more = [
-                notes.progress.as_deref().map(|bytes| (noted::PROGRESS, 0, 0, bytes)),
-                notes.result.as_deref().map(|bytes| (noted::RESULT, 0, 0, bytes)),
-                (dropped > 0).then_some((noted::DROPPED_RESULT, 0, dropped, &[])),
-                notes.is_cancelled.then_some((noted::CANCELLED, 0, 0, &[])),
-            ];
-            for (what, attempt, at_ms, bytes) in errors.chain(more.into_iter().flatten()) {
-                write(&Change::JobNoted { queue, id: *id, what, attempt, at_ms, bytes })?;
-            }
-        }
-        Ok(())
+        self.notes.write(self.id, write)
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use ringway_jobs::words::{Refusal, Rule, Run, Schedule, from_json, to_json};
+use ringway_workflows::{Size, tree_bytes};
 
 use crate::clock::Now;
 use crate::containers::pages::Table;
@@ -24,6 +25,8 @@ pub(crate) const RUNS_PER_CALL_MAX: usize = 16;
 
 /// Bytes for which a schedule counts in addition to its texts: about the memory of its entries.
 const ENTRY_BYTES: usize = 512;
+/// Bytes of a change of a schedule, without its two texts.
+const CHANGE_BYTES: usize = 13;
 
 /// Returns the bytes for which a schedule counts in quotas.
 pub(crate) fn counted_bytes(rule: &Rule) -> u64 {
@@ -47,6 +50,9 @@ pub(crate) struct Entry {
     pub retry_ms: u64,
     /// The time in the id of the last run by hand, which is not stored either.
     pub manual_ms: u64,
+    /// The bytes of its rule in JSON, and the size for which it counts in its table.
+    rule_bytes: usize,
+    size: Size,
 }
 
 impl Entry {
@@ -76,6 +82,18 @@ impl Entry {
         self.refused.take_if(|it| it.reason.ends_with(OWNER_REFUSED));
     }
 
+    fn measure(&self) -> Size {
+        let (rule, name) = (&self.rule, self.rule.name.len());
+        let optional = [&rule.zone, &rule.payload, &rule.payload_base64, &rule.tenant, &self.owner];
+        let texts = optional.into_iter().flatten().chain([&rule.name, &rule.cron]);
+        let texts = texts.chain(self.last.iter().map(|it| &it.id));
+        let texts = texts.chain(self.refused.iter().map(|it| &it.reason));
+        let heap = size_of::<Self>() + 2 * name + texts.map(String::capacity).sum::<usize>();
+        let changes = [self.rule_bytes, self.state().len()].into_iter();
+        let changes = changes.chain(self.owner.iter().map(String::len));
+        Size::new(heap, changes.map(|bytes| CHANGE_BYTES + name + bytes).sum())
+    }
+
     pub(crate) fn state(&self) -> String {
         to_json(&(self.next_ms, &self.last, &self.refused))
     }
@@ -101,6 +119,7 @@ pub(crate) struct Schedules {
     /// Whether the queue waits for [`Store::run_due_schedules`].
     pub is_woken: bool,
     bytes: u64,
+    size: Size,
     /// The number of those that [are failing](Entry::is_failing).
     pub failing: u64,
     /// The runs that this process has left out.
@@ -112,6 +131,16 @@ pub(crate) struct Schedules {
 }
 
 impl Schedules {
+    pub fn heap_bytes(&self) -> usize {
+        self.size.heap
+            + tree_bytes::<String, Box<Entry>>(self.all.len())
+            + tree_bytes::<(u64, u64, String), ()>(self.due.len())
+    }
+
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.size.checkpoint as u64
+    }
+
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
@@ -161,12 +190,15 @@ impl Schedules {
 
     pub(crate) fn take(&mut self, name: &str) -> Option<Box<Entry>> {
         let entry = self.all.remove(name)?;
+        self.size = self.size - entry.size;
         entry.key().map(|key| self.due.remove(&key));
         self.failing -= u64::from(entry.is_failing());
         Some(entry)
     }
 
-    pub(crate) fn insert(&mut self, entry: Box<Entry>) {
+    pub(crate) fn insert(&mut self, mut entry: Box<Entry>) {
+        entry.size = entry.measure();
+        self.size = self.size + entry.size;
         self.due.extend(entry.key());
         self.failing += u64::from(entry.is_failing());
         self.all.insert(entry.rule.name.clone(), entry);
@@ -187,6 +219,7 @@ impl Schedules {
                 let old = self.take(name).inspect(|it| self.bytes -= counted_bytes(&it.rule));
                 let mut entry = old.unwrap_or_default();
                 entry.rule = from_json(rule).ok().filter(|rule: &Rule| rule.name == name)?;
+                entry.rule_bytes = to_json(&entry.rule).len();
                 self.bytes += counted_bytes(&entry.rule);
                 self.insert(entry);
             }
@@ -196,7 +229,9 @@ impl Schedules {
                 self.insert(entry);
             }
             Change::ScheduleOwned { name, owner, .. } => {
-                self.all.get_mut(name)?.owner = Some(owner.to_owned()).filter(|it| !it.is_empty());
+                let mut entry = self.take(name)?;
+                entry.owner = Some(owner.to_owned()).filter(|it| !it.is_empty());
+                self.insert(entry);
             }
             _ => return None,
         }

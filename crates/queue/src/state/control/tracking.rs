@@ -68,7 +68,7 @@ impl Queue {
     /// Returns the jobs of the queue, and creates their table if necessary.
     pub(crate) fn jobs(&mut self) -> &mut Jobs {
         if self.known_jobs().is_none() {
-            let jobs = Jobs::new(self.id.slot() as u32, self.seed, self.oldest_group(None));
+            let jobs = Jobs::new(self.id, self.seed, self.oldest_group(None));
             self.control().jobs = Some(Box::new(jobs));
         }
         self.control().jobs.as_mut().expect("it was created")
@@ -194,6 +194,7 @@ impl Queue {
                 jobs.add_other_letter(job, (name, Label::of(&traits)), error, changes);
             }
         });
+        jobs.pack(segments);
     }
 
     /// Notes whether the lease of messages belongs to a move.
@@ -289,6 +290,7 @@ pub(crate) fn end(
         }
     });
     jobs.record_ends(&mut segments.changes);
+    jobs.pack(segments);
     if !jobs.news.is_empty() {
         segments.news.append(&mut jobs.news);
     }

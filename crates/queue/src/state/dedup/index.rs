@@ -59,9 +59,10 @@ fn tag_of(digest: Digest) -> u32 {
 }
 
 impl Index {
-    #[cfg(test)]
     pub fn bytes(&self) -> usize {
-        self.buckets.bytes() + self.chained.bytes()
+        self.buckets.bytes()
+            + self.chained.bytes()
+            + self.gathered.capacity() * size_of::<(u32, u32)>()
     }
 
     /// Returns the bucket of a digest.

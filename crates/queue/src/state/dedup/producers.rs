@@ -12,9 +12,18 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
+use ringway_workflows::{Size, tree_bytes};
+
+use super::TIME_BYTES;
 use crate::containers::slab::{Links, List, NIL, Slab};
 use crate::log::changes;
 use crate::log::changes::{Change, Stretch};
+
+/// Bytes of the change for the floor of a producer, and for a batch with one stretch.
+const FLOOR_BYTES: usize = 21;
+const BATCH_BYTES: usize = 45;
+/// Tables with room for so many producers or batches always stay.
+const KEPT_SLOTS_MAX: usize = 64;
 
 /// The limits of [`Producers`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,14 +70,20 @@ pub struct Producers {
     silent: List,
     /// The number of messages in the batches of all producers.
     messages: u64,
+    /// The size of all batches, and how many of them are not the first one of their producer.
+    size: Size,
+    later_batches: usize,
+    /// The first and the last time of a change since there was no producer.
+    span_ms: (u64, u64),
 }
 
 impl Producers {
     /// Creates an empty set of producers, which uses no further memory.
     pub fn new(config: ProducersConfig) -> Self {
-        let (slots, ids) = Default::default();
+        let (slots, ids, size, later_batches, span_ms) = Default::default();
         let (recent, silent) = (List::EMPTY, List::EMPTY);
-        let mut producers = Self { config, slots, ids, recent, silent, messages: 0 };
+        let mut producers =
+            Self { config, slots, ids, recent, silent, messages: 0, size, later_batches, span_ms };
         producers.set_config(config, 0);
         producers
     }
@@ -93,12 +108,34 @@ impl Producers {
         self.ids.is_empty()
     }
 
-    /// Returns the bytes in use. The bytes of `ids` are an estimate. Visits all batches.
-    #[cfg(test)]
-    pub fn bytes(&self) -> usize {
-        let slots = self.slots.iter().map(|slot| size_of_val(slot) + slot.batches_bytes());
-        // A node of the tree has eleven ids, and at least half of them are in use.
-        size_of::<Self>() + self.ids.len() * 2 * size_of::<(u64, u32)>() + slots.sum::<usize>()
+    pub fn heap_bytes(&self) -> usize {
+        self.slots.bytes() + tree_bytes::<u64, u32>(self.ids.len()) + self.size.heap
+    }
+
+    pub fn checkpoint_bytes(&self) -> usize {
+        // The changes of one millisecond share their time.
+        let (first_ms, last_ms) = self.span_ms;
+        let times = (self.ids.len() + self.later_batches) as u64;
+        let times = times.min((last_ms - first_ms).saturating_add(1)) as usize;
+        self.ids.len() * FLOOR_BYTES + self.size.checkpoint + times * TIME_BYTES
+    }
+
+    /// Moves the producers to a smaller table if most slots are free.
+    pub fn shrink(&mut self) {
+        if self.slots.slots() <= KEPT_SLOTS_MAX.max(4 * self.ids.len()) {
+            return;
+        }
+        let mut old = std::mem::take(&mut self.slots);
+        for list in [&mut self.recent, &mut self.silent] {
+            let mut next = std::mem::take(list).first;
+            while next != NIL {
+                let producer = std::mem::replace(&mut old[next], Producer::new(0));
+                next = producer.links.next;
+                let (id, slot) = (producer.id, self.slots.insert(producer));
+                self.ids.insert(id, slot);
+                list.append(&mut self.slots, slot, Producer::links);
+            }
+        }
     }
 
     /// Looks up a batch of `count` messages, the first of which has this number. Writes the answer
@@ -184,7 +221,11 @@ impl Producers {
     fn change(&mut self, slot: u32, change: impl FnOnce(&mut Producer, &ProducersConfig)) {
         let producer = &mut self.slots[slot];
         self.messages -= producer.messages;
+        self.size = self.size - producer.size();
+        self.later_batches -= producer.batches.len().saturating_sub(1);
         change(producer, &self.config);
+        self.size = self.size + producer.size();
+        self.later_batches += producer.batches.len().saturating_sub(1);
         self.messages += producer.messages;
     }
 
@@ -246,6 +287,8 @@ impl Producers {
     /// Returns the slot of a producer, after removing it from its list. Creates the producer if
     /// necessary, and evicts other producers if there are too many.
     fn touch(&mut self, producer: u64, now_ms: u64) -> u32 {
+        let (first_ms, last_ms) = if self.ids.is_empty() { (now_ms, now_ms) } else { self.span_ms };
+        self.span_ms = (first_ms.min(now_ms), last_ms.max(now_ms));
         if let Some(slot) = self.ids.get(&producer).copied() {
             self.unlink(slot);
             if self.slots[slot].is_silent(&self.config, now_ms) {
@@ -268,9 +311,8 @@ impl Producers {
 
     fn remove(&mut self, slot: u32) {
         self.unlink(slot);
-        let removed = std::mem::replace(&mut self.slots[slot], Producer::new(0));
-        self.ids.remove(&removed.id);
-        self.messages -= removed.messages;
+        self.ids.remove(&self.slots[slot].id);
+        self.change(slot, |producer, _| *producer = Producer::new(0));
         self.slots.free(slot);
         if self.ids.is_empty() {
             self.slots = Slab::new();
@@ -343,6 +385,8 @@ pub struct Producer {
     /// Batches with lower numbers may have been forgotten.
     floor: u128,
     batches: VecDeque<Batch>,
+    /// The bytes of the answers that have several stretches.
+    several_bytes: usize,
     /// The number of messages in these batches.
     pub messages: u64,
     /// The neighbours in the producer's list.
@@ -352,7 +396,7 @@ pub struct Producer {
 impl Producer {
     pub fn new(id: u64) -> Self {
         let (batches, links) = (VecDeque::new(), Links::NONE);
-        Self { id, last_ms: 0, floor: 0, batches, messages: 0, links }
+        Self { id, last_ms: 0, floor: 0, batches, several_bytes: 0, messages: 0, links }
     }
 
     pub fn links(&mut self) -> &mut Links {
@@ -376,14 +420,10 @@ impl Producer {
         (self.floor, self.last_ms) = (self.floor.max(floor.into()), now_ms);
     }
 
-    /// Returns the bytes that the batches use.
-    #[cfg(test)]
-    pub fn batches_bytes(&self) -> usize {
-        let stretches = self.batches.iter().map(|batch| match &batch.answer {
-            Answer::One(_) => 0,
-            Answer::Several(stretches) => size_of_val(&**stretches),
-        });
-        self.batches.capacity() * size_of::<Batch>() + stretches.sum::<usize>()
+    /// Returns the size of the batches, without their times.
+    fn size(&self) -> Size {
+        let heap = self.batches.capacity() * size_of::<Batch>() + self.several_bytes;
+        Size::new(heap, self.batches.len() * BATCH_BYTES + self.several_bytes)
     }
 
     pub fn has_no_batches(&self) -> bool {
@@ -444,7 +484,10 @@ impl Producer {
         self.last_ms = now_ms;
         let (what, answer) = match answer {
             [only] => (only.what, Answer::One(only.first_sequence)),
-            several => (0, Answer::Several(several.into())),
+            several => {
+                self.several_bytes += size_of_val(several);
+                (0, Answer::Several(several.into()))
+            }
         };
         let at = self.batches.partition_point(|batch| batch.end() <= number.into());
         self.batches.insert(at, Batch { number, at_ms: now_ms, count, what, answer });
@@ -480,6 +523,12 @@ impl Producer {
         for batch in self.batches.drain(..batches) {
             self.floor = batch.end();
             self.messages -= u64::from(batch.count);
+            if let Answer::Several(stretches) = &batch.answer {
+                self.several_bytes -= size_of_val(&**stretches);
+            }
+        }
+        if self.batches.capacity() > KEPT_SLOTS_MAX.max(8 * self.batches.len()) {
+            self.batches.shrink_to(2 * self.batches.len());
         }
     }
 }

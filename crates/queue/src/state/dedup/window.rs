@@ -15,6 +15,7 @@ use std::io;
 use ringway_protocol::limits::PUT_STRETCHES_MAX;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
+use super::TIME_BYTES;
 use super::index::{IDS_MAX, Index, Span};
 use crate::log::changes::Change;
 
@@ -34,6 +35,10 @@ const SPARE_MAX: usize = PUT_STRETCHES_MAX as usize / CHUNK_ENTRIES + 1;
 /// The number of answers for which a new chunk has room. This is sufficient if its ids arrive in
 /// batches of at least 64.
 const ANSWERS: usize = 16;
+/// Bytes of the change for an answer, without its hashes.
+const ANSWER_BYTES: usize = 17;
+/// The index of a few chunks has no more bytes.
+const SMALL_INDEX_BYTES: usize = 48 << 10;
 
 const _: () = assert!(
     ringway_protocol::options::DEDUP_MESSAGES_MAX <= IDS_MAX,
@@ -128,10 +133,26 @@ impl Window {
         self.len() == 0
     }
 
-    /// Returns the bytes in use. Visits each chunk of 1,024 ids.
-    #[cfg(test)]
-    pub fn bytes(&self) -> usize {
-        size_of::<Self>() + self.history.bytes() + self.index.bytes()
+    pub fn heap_bytes(&self) -> usize {
+        self.history.heap_bytes() + self.index.bytes()
+    }
+
+    pub fn checkpoint_bytes(&self) -> usize {
+        // The first answer needs its time, even if a forgotten one had the same.
+        let first = if self.is_empty() { 0 } else { TIME_BYTES };
+        self.len() * size_of::<Digest>() + self.history.answer_bytes + first
+    }
+
+    /// Frees the memory that a burst has left, if only one chunk of ids remains.
+    pub fn shrink(&mut self) {
+        if self.history.chunks.len() == 1 && self.index.bytes() > SMALL_INDEX_BYTES {
+            let Self { history, index, .. } = self;
+            history.free_spare();
+            *index = Index::default();
+            let (digests, span) =
+                (&history.chunks[0].digests, Span { next: history.first, len: 0 });
+            index.insert(digests, span, |number| history.digest(number), |_| true);
+        }
     }
 
     /// Returns true if so many further ids would push one out before its time is over.
@@ -280,14 +301,19 @@ const _: () = assert!(size_of::<Answer>() == 16, "an id that comes alone takes 3
 struct Chunk {
     digests: Vec<Digest>,
     answers: Vec<Answer>,
+    /// The bytes of the answers in a checkpoint.
+    answer_bytes: usize,
 }
 
 impl Chunk {
     fn with_room() -> Self {
-        Self { digests: Vec::with_capacity(CHUNK_ENTRIES), answers: Vec::with_capacity(ANSWERS) }
+        Self {
+            digests: Vec::with_capacity(CHUNK_ENTRIES),
+            answers: Vec::with_capacity(ANSWERS),
+            answer_bytes: 0,
+        }
     }
 
-    #[cfg(test)]
     fn bytes(&self) -> usize {
         self.digests.capacity() * size_of::<Digest>()
             + self.answers.capacity() * size_of::<Answer>()
@@ -321,6 +347,9 @@ pub struct History {
     following: (u64, u64),
     /// Emptied chunks for reuse.
     spare: Vec<Chunk>,
+    /// The memory of all chunks, and the bytes of their answers in a checkpoint.
+    chunk_bytes: usize,
+    answer_bytes: usize,
 }
 
 impl History {
@@ -334,6 +363,8 @@ impl History {
             next,
             following: (0, 0),
             spare: Vec::new(),
+            chunk_bytes: 0,
+            answer_bytes: 0,
         }
     }
 
@@ -343,10 +374,13 @@ impl History {
         Span { next: self.next, len: self.next - self.first }
     }
 
-    #[cfg(test)]
-    pub fn bytes(&self) -> usize {
-        self.chunks.iter().chain(&self.spare).map(Chunk::bytes).sum::<usize>()
-            + (self.chunks.capacity() + self.spare.capacity()) * size_of::<Chunk>()
+    fn heap_bytes(&self) -> usize {
+        self.chunk_bytes + (self.chunks.capacity() + self.spare.capacity()) * size_of::<Chunk>()
+    }
+
+    fn free_spare(&mut self) {
+        self.chunks.shrink_to(LIST_KEPT_MAX);
+        self.chunk_bytes -= std::mem::take(&mut self.spare).iter().map(Chunk::bytes).sum::<usize>();
     }
 
     /// Returns the number of the first id without an answer.
@@ -378,7 +412,12 @@ impl History {
     #[inline]
     pub fn push(&mut self, digests: &[Digest]) {
         if self.room() == 0 {
-            self.chunks.push_back(self.spare.pop().unwrap_or_else(Chunk::with_room));
+            let chunk = self.spare.pop().unwrap_or_else(|| {
+                let chunk = Chunk::with_room();
+                self.chunk_bytes += chunk.bytes();
+                chunk
+            });
+            self.chunks.push_back(chunk);
         }
         debug_assert!((1..=self.room()).contains(&digests.len()));
         let chunk = self.chunks.back_mut().expect("one was added if there was none");
@@ -394,7 +433,12 @@ impl History {
             let at = (self.answered - self.first) as usize;
             let (chunk, index) = (&mut self.chunks[at / CHUNK_ENTRIES], at % CHUNK_ENTRIES);
             if index == 0 || self.following != (sequence, at_ms) {
+                self.chunk_bytes -= chunk.bytes();
                 chunk.answers.push(Answer { sequence, at: at_ms << INDEX_BITS | index as u64 });
+                self.chunk_bytes += chunk.bytes();
+                let bytes = ANSWER_BYTES + if self.following.1 == at_ms { 0 } else { TIME_BYTES };
+                chunk.answer_bytes += bytes;
+                self.answer_bytes += bytes;
             }
             let here = count.min(CHUNK_ENTRIES - index);
             (count, sequence) = (count - here, sequence + here as u64);
@@ -415,7 +459,7 @@ impl History {
             }
         }
         if self.first == self.next {
-            self.spare = Vec::new();
+            self.free_spare();
         }
     }
 
@@ -430,13 +474,16 @@ impl History {
     pub fn forget_chunk(&mut self) {
         let mut chunk = self.chunks.pop_front().expect("a chunk that is forgotten is there");
         self.first += chunk.digests.len() as u64;
-        if self.first == self.next {
-            self.chunks.shrink_to(LIST_KEPT_MAX);
-            self.spare = Vec::new();
-        } else if self.spare.len() < SPARE_MAX {
+        self.answer_bytes -= std::mem::take(&mut chunk.answer_bytes);
+        if self.spare.len() < SPARE_MAX {
             chunk.digests.clear();
             chunk.answers.clear();
             self.spare.push(chunk);
+        } else {
+            self.chunk_bytes -= chunk.bytes();
+        }
+        if self.first == self.next {
+            self.free_spare();
         }
     }
 }

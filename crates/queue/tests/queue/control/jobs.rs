@@ -123,7 +123,6 @@ fn jobs_continue_in_the_next_group() {
 #[test]
 fn outcomes_and_errors_are_limited() {
     let mut shop = Shop::new(TRACK);
-    shop.stage.store.set_short_of_memory(true);
     shop.put("a", &[], 100).unwrap();
     for _ in 0..100 {
         let (lease, _) = shop.take(1);
@@ -131,6 +130,7 @@ fn outcomes_and_errors_are_limited() {
         shop.report(lease, Outcome::Done(&[b'r'; 65_536]));
         shop.ack(lease, 0);
     }
+    shop.stage.store.forget_history(shop.queue, [4 << 20, u64::MAX], 100, shop.stage.now);
     assert_eq!((shop.job("@30"), shop.job("@40").unwrap().errors.len()), (None, 10));
 }
 

@@ -2,6 +2,7 @@
 
 mod bursts;
 mod fairness;
+mod history;
 mod jobs;
 mod limits;
 mod random;
@@ -10,11 +11,14 @@ mod retries;
 mod schedules;
 mod weights;
 
+use std::rc::Rc;
+
 use ringway_jobs::words::{Job, State, from_json};
 use ringway_protocol::record::{self, ID, TENANT};
 use ringway_protocol::request::{Finish, Outcome, Put, Range};
 use ringway_protocol::{Attribute, Code, LeaseId, QueueId, QueueOptions, Records};
 use ringway_queue::Stored;
+use ringway_queue::cache::Cache;
 
 use crate::leases::stage::Stage;
 
@@ -23,6 +27,8 @@ struct Shop {
     stage: Stage,
     queue: QueueId,
     log: Vec<u8>,
+    /// With a cache, history becomes records. It stands for the disk, and survives a restart.
+    cache: Option<Rc<Cache>>,
 }
 
 fn id(id: &str) -> Attribute<'_> {
@@ -41,9 +47,16 @@ impl Shop {
     fn with(controls: &str, options: QueueOptions) -> Self {
         let mut stage = Stage::durable();
         stage.store.record_changes();
-        let mut shop = Self { queue: stage.declare("q", options), stage, log: Vec::new() };
+        let mut shop =
+            Self { queue: stage.declare("q", options), stage, log: Vec::new(), cache: None };
         shop.configure(controls);
         shop
+    }
+
+    fn use_cache(&mut self) {
+        let cache = self.cache.insert(Rc::default());
+        cache.set_bytes_max(1 << 40);
+        self.stage.store.use_cache(cache.clone());
     }
 
     fn configure(&mut self, controls: &str) {
@@ -67,6 +80,7 @@ impl Shop {
         self.stage.store = Stage::durable().store;
         self.stage.store.apply(&self.log).unwrap();
         self.stage.store.lead();
+        self.cache.iter().for_each(|cache| self.stage.store.use_cache(cache.clone()));
         self.stage.store.record_changes();
         self.stage.store.tell_time(self.stage.now);
     }

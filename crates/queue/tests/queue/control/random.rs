@@ -166,6 +166,7 @@ impl Run {
             }
             32 => shop.configure(&format!(r#""key_batches": {}"#, pick(0, 3) > 0)),
             33 => assert_eq!(shop.stage.store.end_delays(queue, now), Ok(false)),
+            34 => _ = shop.stage.store.forget_history(queue, [pick(0, 4_000).into(); 2], 3, now),
             28 if pick(0, 3) == 0 => drop(purge(&mut shop.stage.store, queue, now).unwrap()),
             _ => {
                 let (track_ms, rate) =
@@ -179,14 +180,14 @@ impl Run {
 proptest! {
     #[test]
     fn jobs_agree_with_their_messages_and_all_messages_are_delivered(
-        flags: [bool; 5],
-        steps in prop::collection::vec((0..34_u8, any::<u32>()), 0..300),
+        flags: [bool; 6],
+        steps in prop::collection::vec((0..35_u8, any::<u32>()), 0..300),
     ) {
         play(flags, &steps);
     }
 }
 
-fn play(flags: [bool; 5], steps: &[(u8, u32)]) {
+fn play(flags: [bool; 6], steps: &[(u8, u32)]) {
     let options = QueueOptions {
         messages_max: 40,
         lease_ms: 200,
@@ -207,6 +208,9 @@ fn play(flags: [bool; 5], steps: &[(u8, u32)]) {
         has_tenants: flags[4],
         cancelled: BTreeSet::new(),
     };
+    if flags[5] {
+        run.shop.use_cache();
+    }
     for step in steps {
         run.act(*step);
         run.check();

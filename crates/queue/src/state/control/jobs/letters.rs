@@ -9,7 +9,8 @@
 
 use ringway_jobs::words::{Failure, State};
 
-use super::{Jobs, Label, Notes, noted};
+use super::notes::{EARLIER, Inherited, Place};
+use super::{Jobs, Label, noted};
 use crate::log::changes::job::{Job, PENDING};
 use crate::log::changes::{Change, Changes, List};
 
@@ -104,7 +105,7 @@ impl Jobs {
     /// Returns true if a later job or a cancellation has made an other letter obsolete.
     pub fn is_replaced(&self, slot: u32) -> bool {
         self[slot].state == State::Dead
-            && self.notes.get(&self[slot].id).is_some_and(|notes| notes.is_cancelled)
+            && self.notes.cancelled.contains(&self[slot].id)
             && self.is_other_letter(slot)
     }
 
@@ -115,7 +116,7 @@ impl Jobs {
         }
         let mut labels = Vec::new();
         label.write(&mut labels);
-        self.add_dead(Job { is_kept: true, ..job }, &labels, Notes::default(), changes);
+        self.add_dead(Job { is_kept: true, ..job }, &labels, Inherited::default(), changes);
     }
 
     /// Adds an other letter.
@@ -131,7 +132,8 @@ impl Jobs {
             at_ms: job.ended_ms,
             error: error.into(),
         };
-        let notes = Notes { errors: Vec::from_iter(error.map(failure)), ..Notes::default() };
+        let notes =
+            Inherited { errors: Vec::from_iter(error.map(failure)), ..Inherited::default() };
         let (id, mut labels) = (hash_of_letter(job.id, group, mark_of(&job)), Vec::new());
         label.write(&mut labels);
         self.add_dead(Job { id, is_kept: true, ..job }, &labels, notes, changes);
@@ -158,7 +160,7 @@ impl Jobs {
         changes: &mut Changes,
     ) {
         let Job { id, is_kept, .. } = self[slot];
-        if let Some(error) = error.filter(|_| is_kept && !self.notes.contains_key(&id)) {
+        if let Some(error) = error.filter(|_| is_kept && !self.notes.contains(id)) {
             self.note(id, noted::ERROR, death.attempts, death.ended_ms, error.as_bytes(), changes);
         }
         let id = match self.is_other_letter(slot) {
@@ -180,13 +182,13 @@ impl Jobs {
 
     fn rewrite(&mut self, slot: u32, job: Job, changes: &mut Changes) {
         let (old, labels) = (self[slot].id, self.slots[slot].2.clone());
-        let mut notes = self.take_notes(old);
+        let mut notes = self.notes.take(old);
         notes.is_cancelled &= self.is_other_letter(slot);
         self.mark(old, noted::FORGOTTEN, changes);
         self.add_dead(job, &labels, notes, changes);
     }
 
-    fn add_dead(&mut self, job: Job, labels: &[u8], notes: Notes, changes: &mut Changes) {
+    fn add_dead(&mut self, job: Job, labels: &[u8], notes: Inherited, changes: &mut Changes) {
         let (queue, id) = (self.queue, job.id);
         if self.find(id).is_some() {
             self.mark(id, noted::FORGOTTEN, changes);
@@ -194,6 +196,9 @@ impl Jobs {
         let jobs = [Job { is_kept: false, is_moving: false, ..job }];
         self.change(Change::JobsEnded { queue, jobs: List::Values(&jobs) }, changes);
         self.change(Change::JobsLabelled { queue, count: 1, labels }, changes);
+        for Place { position, length, .. } in notes.places {
+            self.change(Change::JobPacked { queue, id, what: EARLIER, position, length }, changes);
+        }
         for Failure { attempt, at_ms, error } in notes.errors {
             self.note(id, noted::ERROR, attempt, at_ms, error.as_bytes(), changes);
         }

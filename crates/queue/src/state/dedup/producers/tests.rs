@@ -195,7 +195,7 @@ fn check(config: ProducersConfig, ops: Vec<Op>) {
         producers.forget_old(at_ms, &mut 1);
     }
     assert!(producers.is_empty());
-    assert!(producers.bytes() < 256, "{} bytes of nothing", producers.bytes());
+    assert!(producers.heap_bytes() < 256, "{} bytes of nothing", producers.heap_bytes());
 }
 
 proptest! {
@@ -309,10 +309,10 @@ fn the_messages_of_all_producers_are_bounded() {
 fn a_silent_producer_costs_little_and_keeps_its_floor() {
     let mut producers = Producers::new(CONFIG);
     assert_eq!(put(&mut producers, 1, 0, 10, 0), Seen::New);
-    let before = producers.bytes();
+    let before = producers.heap_bytes();
     assert_eq!(producers.next_forget_ms(), Some(1_000));
     producers.forget_old(1_000, &mut 10);
-    assert!(producers.bytes() < before);
+    assert!(producers.heap_bytes() < before);
     assert_eq!(put(&mut producers, 1, 0, 10, 5_000), Seen::OutOfWindow);
     assert_eq!(producers.next_forget_ms(), Some(10_000));
     assert_eq!(put(&mut producers, 1, 0, 10, 10_000), Seen::New);

@@ -123,7 +123,7 @@ fn check(first: u64, ops: Vec<Op>) {
         pair.window.forget_old(pair.now_ms, &mut 1_000);
     }
     assert!(pair.window.is_empty());
-    let bytes = pair.window.bytes();
+    let bytes = pair.window.heap_bytes();
     assert!(bytes < 4 << 10, "an emptied window has {bytes} bytes");
 }
 
@@ -152,15 +152,15 @@ fn a_seed_decides_what_an_id_is_known_by() {
 #[test]
 fn memory_is_small_and_goes_back() {
     let mut window = Window::new(1, 1_000, 1_000_000);
-    assert!(window.bytes() < 256, "a new window has {} bytes", window.bytes());
+    assert!(window.heap_bytes() < 256, "a new window has {} bytes", window.heap_bytes());
     for number in 0..200_000_u64 {
         assert!(window.note(&[window.digest(&number.to_le_bytes())], number / 1_000));
         window.answer(1, number, number / 1_000);
     }
-    let each = window.bytes() as f64 / 200_000.0;
+    let each = window.heap_bytes() as f64 / 200_000.0;
     assert!(each < 56.0, "{each} bytes an id");
     window.forget_old(2_000, &mut 200_000);
-    assert!(window.is_empty() && window.bytes() < 4 << 10, "{} bytes", window.bytes());
+    assert!(window.is_empty() && window.heap_bytes() < 4 << 10, "{} bytes", window.heap_bytes());
 }
 
 /// Prints the cost of a window with a million ids, including one clock reading for each batch. Run
@@ -196,7 +196,7 @@ fn a_million_ids() {
             each(calls.mean()),
             each(calls.value_at_quantile(0.5) as f64),
             calls.max() as f64 / 1e3,
-            window.bytes() as f64 / window.len() as f64,
+            window.heap_bytes() as f64 / window.len() as f64,
         );
         assert!((COUNT..COUNT + 2_048).contains(&(window.len() as u64)));
     }
