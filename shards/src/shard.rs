@@ -6,6 +6,7 @@
 
 pub(crate) mod accept;
 mod checking;
+mod clock_watch;
 mod closing;
 mod driving;
 mod growth;
@@ -132,6 +133,8 @@ pub struct Shard<W: World> {
     cache_bytes_max: u64,
     /// Proposes the changes for replication instead, if the plane leads a cluster.
     pub(crate) proposer: Option<Box<Proposer>>,
+    /// Set in the one shard of a host that records the steps of its wall clock.
+    clock_watch: Option<clock_watch::ClockWatch>,
     /// The slots of connections that have bytes to send, in the order in which they are served.
     pub(crate) replying: VecDeque<u32>,
     /// Whether some connections in `replying` were not served in the last turn.
@@ -222,6 +225,7 @@ impl<W: World> Shard<W> {
             loader: None,
             cache_bytes_max: u64::MAX,
             proposer: None,
+            clock_watch: None,
             replying: VecDeque::new(),
             replies_left: false,
             rearming: Vec::new(),
@@ -271,6 +275,7 @@ impl<W: World> Shard<W> {
         self.run_operations(); // continue cross-shard operations, and deliver their replies
         self.resume(); //         retry stalled connections that can continue
         self.tend_cache(); //     drop payloads from memory that the disk has
+        self.watch_clock(); //    record a step of the wall clock, for the next start
         self.commit(); //         start to store the changes, for which replies wait
         self.push_to_lanes(); //  send messages to threads of this process
         self.run_futures(); //    serve HTTP and gRPC requests

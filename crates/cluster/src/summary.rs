@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
-use ringway_protocol::{GroupId, QueueId};
-use ringway_shards::queue::GroupsOfPart;
+use ringway_protocol::QueueId;
+use ringway_shards::queue::{GroupNumber, GroupsOfPart};
 use ringway_shards::shard::{Known, Restored};
 
 /// The [`Restored`] of all shards of a host.
@@ -22,16 +22,19 @@ pub struct Summary {
     used: Vec<u8>,
     #[prost(uint64, tag = 5)]
     id_number: u64,
+    /// Missing before format 13.
+    #[prost(uint64, optional, tag = 6)]
+    wall_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Part {
     #[prost(fixed64, tag = 1)]
     queue: u64,
-    #[prost(uint32, tag = 2)]
-    last_incarnation: u32,
-    #[prost(uint32, repeated, tag = 3)]
-    groups: Vec<u32>,
+    #[prost(uint64, tag = 2)]
+    last_incarnation: u64,
+    #[prost(uint64, repeated, tag = 3)]
+    groups: Vec<u64>,
     #[prost(string, repeated, tag = 4)]
     names: Vec<String>,
     #[prost(bytes = "vec", tag = 5)]
@@ -41,14 +44,14 @@ struct Part {
 /// Returns the encoded summary of some shards.
 pub fn encode(shards: Vec<Restored>) -> Bytes {
     let mut all = Summary::default();
-    for Restored { known, time_ns, .. } in shards {
-        all.time_ns = all.time_ns.max(time_ns);
+    for Restored { known, time_ns, wall_ms, .. } in shards {
+        (all.time_ns, all.wall_ms) = (all.time_ns, all.wall_ms).max((time_ns, Some(wall_ms)));
         all.changes.extend(known.changes);
         all.used.extend(known.used);
         all.id_number = known.id_number;
         all.parts.extend(known.parts.into_iter().map(|(queue, (part, request))| {
             let (groups, names) = part.groups.into_iter().map(|it| (it.0.0, it.1.into())).unzip();
-            let last_incarnation = part.last_incarnation.into();
+            let last_incarnation = part.last_incarnation;
             Part { queue: queue.0, last_incarnation, groups, names, request }
         }));
     }
@@ -60,14 +63,14 @@ pub fn encode(shards: Vec<Restored>) -> Bytes {
 /// # Errors
 /// If it is none.
 pub fn decode(bytes: &[u8]) -> Result<Restored, DecodeError> {
-    let Summary { time_ns, changes, parts, used, id_number } = Summary::decode(bytes)?;
+    let Summary { time_ns, changes, parts, used, id_number, wall_ms } = Summary::decode(bytes)?;
+    let wall_ms = wall_ms.unwrap_or(time_ns / 1_000_000);
     let parts =
         parts.into_iter().map(|Part { queue, last_incarnation, groups, names, request }| {
-            let groups = groups.into_iter().map(GroupId).zip(names.into_iter().map(Into::into));
-            let last_incarnation = last_incarnation as u16;
+            let groups = groups.into_iter().map(GroupNumber).zip(names.into_iter().map(Into::into));
             (QueueId(queue), (GroupsOfPart { groups: groups.collect(), last_incarnation }, request))
         });
     let known =
         Known { changes, parts: parts.collect(), used: used.into_iter().collect(), id_number };
-    Ok(Restored { known, time_ns, last: Vec::new() })
+    Ok(Restored { known, time_ns, wall_ms, last: Vec::new() })
 }

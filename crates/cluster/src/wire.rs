@@ -50,6 +50,9 @@ pub struct Envelope {
     /// The Raft group of both nodes.
     #[prost(uint32, tag = 26)]
     pub group: u32,
+    /// In group 0: the clock of the queues' deadlines, if the sender knows it.
+    #[prost(fixed64, optional, tag = 28)]
+    pub clock_ns: Option<u64>,
     /// The content.
     #[prost(
         oneof = "Body",

@@ -61,6 +61,7 @@ pub use self::replay::salvage::{Loss, Salvage};
 pub use self::state::caller::{Caller, Post};
 pub use self::state::control::schedules::OWNER_REFUSED;
 pub use self::state::free::Wanted;
+pub use self::state::groups::GroupNumber;
 pub use self::state::leases::{Consumer, Late};
 pub use self::state::placements::{Admission, Stored};
 pub use self::state::queue::KnownToPlane;

@@ -4,8 +4,8 @@
 //! Leases, delays and timeouts use the monotonic clock. Only messages that are due at a time of day
 //! use the wall clock. A shard reads the monotonic clock once in each turn and passes the value on.
 //!
-//! When the process starts, the monotonic clock shows the same time as the wall clock. So times
-//! that a journal has stored are comparable with those of later runs, also on another host.
+//! When the process starts, the monotonic clock shows the same time as the wall clock. A plane with
+//! stored queues shifts it, so that it continues the clock of their last server.
 
 use std::mem::MaybeUninit;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -31,14 +31,6 @@ pub fn monotonic_ns() -> u64 {
 #[inline]
 pub fn host_ns(monotonic_ns: u64) -> u64 {
     monotonic_ns.saturating_sub(ahead_ns())
-}
-
-/// Lets the monotonic clock continue at `ns` at the earliest: the last time that a journal has
-/// stored. This matters if the wall clock was set back since then. Call it before anything uses the
-/// clock.
-pub fn continue_from(ns: u64) {
-    let missing_ns = ns.saturating_sub(monotonic_ns());
-    MONOTONIC_AHEAD_NS.fetch_add(missing_ns, Ordering::Relaxed);
 }
 
 #[inline]

@@ -41,6 +41,8 @@ pub struct LinuxWorld {
     /// The doorbells of all shards, by number.
     doorbells: Vec<Arc<Doorbell>>,
     memory: MemoryUse,
+    /// What [`World::now_ns`] adds to the monotonic clock of the process.
+    shift_ns: i64,
 }
 
 /// The driver. With a type parameter instead, the shard would be compiled twice.
@@ -83,7 +85,17 @@ impl LinuxWorld {
             }
             io => io?,
         };
-        Ok(Self { io, listeners, doorbells, memory: MemoryUse::open() })
+        Ok(Self { io, listeners, doorbells, memory: MemoryUse::open(), shift_ns: 0 })
+    }
+
+    /// Shifts the monotonic clock of this world. Call it before the first turn.
+    pub(crate) fn shift_clock(&mut self, shift_ns: i64) {
+        self.shift_ns = shift_ns;
+    }
+
+    /// Converts a deadline to the monotonic clock of the process.
+    fn unshifted(&self, deadline_ns: Option<u64>) -> Option<u64> {
+        deadline_ns.map(|ns| ns.saturating_add_signed(-self.shift_ns))
     }
 
     /// Returns the current counters.
@@ -112,6 +124,7 @@ impl LinuxWorld {
     ///
     /// The caller must have called `prepare_to_park` of its doorbell before.
     pub fn prepare_to_sleep(&mut self, deadline_ns: Option<u64>) -> bool {
+        let deadline_ns = self.unshifted(deadline_ns);
         with!(&mut self.io, io => io.prepare_to_sleep(deadline_ns))
     }
 
@@ -126,6 +139,7 @@ impl LinuxWorld {
     ///
     /// Only io_uring can ring a doorbell, so this returns false with epoll.
     pub fn prepare_to_park(&mut self, deadline_ns: Option<u64>) -> bool {
+        let deadline_ns = self.unshifted(deadline_ns);
         match &mut self.io {
             Io::Uring(io) => io.prepare_to_park(deadline_ns),
             Io::Epoll(_) => false,
@@ -155,7 +169,7 @@ impl World for LinuxWorld {
 
     #[inline]
     fn now_ns(&mut self) -> u64 {
-        clock::monotonic_ns()
+        clock::monotonic_ns().wrapping_add_signed(self.shift_ns)
     }
 
     #[inline]

@@ -244,7 +244,8 @@ impl Performer {
     #[inline]
     pub fn take_position(&mut self) -> Option<u64> {
         let needs_no_commit = std::mem::take(&mut self.needs_no_commit);
-        (!needs_no_commit).then(|| self.stores.journal().appended())
+        let journal = self.stores.journal();
+        (!needs_no_commit || journal.holds_all_replies()).then(|| journal.appended())
     }
 
     /// Returns true if a request only concerns a queue whose messages are not recorded.

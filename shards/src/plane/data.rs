@@ -32,7 +32,7 @@ pub const PARTITIONS: usize = 256;
 /// An open data directory whose queues are not restored yet.
 pub struct Data {
     archive: Arc<Archive>,
-    begins: Vec<Sender<(Begin, Vec<LinuxSocket>)>>,
+    begins: Vec<Sender<(Begin, i64, Vec<LinuxSocket>)>>,
     progress: Arc<Progress>,
     /// How the stores of checkpoints are made.
     store: StoreConfig,
@@ -44,8 +44,8 @@ pub struct ShardData {
     pub archive: Arc<Archive>,
     /// How far all shards are.
     pub progress: Arc<Progress>,
-    /// Tells the shard to serve, first the connections that have waited for it.
-    pub begin: Receiver<(Begin, Vec<LinuxSocket>)>,
+    /// Tells the shard to serve, with the shift of its clock and the connections that have waited.
+    pub begin: Receiver<(Begin, i64, Vec<LinuxSocket>)>,
 }
 
 impl Data {
@@ -111,8 +111,7 @@ impl Data {
         mut restored: Vec<Restored>,
         waiting: impl IntoIterator<Item = LinuxSocket>,
     ) -> Result<FileThreads, StartError> {
-        // The clock of this host may be behind that of the last one.
-        clock::continue_from(restored.iter().map(|restored| restored.time_ns).max().unwrap_or(0));
+        let shift_ns = self.archive.folder().timeline().resume(restored.iter().map(Restored::time));
         let shards = restored.len();
         let (preparing, checkpointing, files) = open_files(&self.archive, shards, self.store)?;
         let threads = FileThreads::start(preparing, checkpointing)?;
@@ -127,7 +126,8 @@ impl Data {
             let log = Log::new(files, file, restored.last.iter().copied());
             let destination = Destination::Log(Box::new(log));
             // A shard that has ended meanwhile is reported when its thread is joined.
-            let _ = begin.send((Begin { destination, known: known.clone() }, connections));
+            let _ =
+                begin.send((Begin { destination, known: known.clone() }, shift_ns, connections));
         }
         Ok(threads)
     }

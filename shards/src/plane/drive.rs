@@ -115,8 +115,10 @@ fn restore(
         Source::Data(data) => {
             let restored = shard.restore(&data.archive, &data.progress);
             ready.send(restored.map_err(ShardStartError::Data)).ok()?;
-            let (begin, waiting) = data.begin.recv().ok()?;
+            let (begin, shift_ns, waiting) = data.begin.recv().ok()?;
+            shard.world().shift_clock(shift_ns);
             shard.begin_to_serve(begin);
+            shard.begin_to_watch_clock();
             waiting.into_iter().for_each(|connection| shard.take_on(connection));
         }
         Source::Leader(feed) => {
@@ -124,12 +126,14 @@ fn restore(
             let sections = feed.sections.into_iter().flatten();
             let restored = shard.follow_for(Some(&feed.archive), sections, feed.created_ms);
             ready.send(Ok(restored)).ok()?;
-            let (begin, place) = feed.begin.recv().ok()?;
+            let (begin, shift_ns, place) = feed.begin.recv().ok()?;
+            shard.world().shift_clock(shift_ns);
             if let Some(place) = place {
                 shard = shard.moved_to(place);
                 gateway.into_iter().for_each(|gateway| shard.open_gateway(gateway));
             }
             shard.begin_to_serve(begin);
+            shard.begin_to_watch_clock();
         }
     }
     Some(shard)
@@ -172,7 +176,7 @@ async fn park(shard: &mut Shard<LinuxWorld>, doorbell: &Doorbell, event: &ParkEv
     // Announce the sleep first, then check for work again. `machine/parked.rs` explains why no work
     // can be missed in this order.
     doorbell.prepare_to_park();
-    let deadline = shard.next_deadline();
+    let deadline = shard.next_deadline().into_iter().chain(shard.next_look_at_clock()).min();
     let in_driver = !has_tasks_beside() || !has_glommio();
     let prepare =
         if in_driver { LinuxWorld::prepare_to_sleep } else { LinuxWorld::prepare_to_park };

@@ -9,9 +9,7 @@ use bytes::Bytes;
 
 use super::drive::Source;
 use super::{Plane, PlaneConfig, Ports, StartError, Starting, first_id_number};
-use crate::machine::clock;
 use crate::machine::linux::LinuxSocket;
-use crate::queue::ids::NS_PER_NUMBER;
 use crate::queue::partitions::Partitions;
 use crate::remote::{self, Hosts, Place, Remote};
 use crate::replication::Proposer;
@@ -22,8 +20,9 @@ use crate::storage::replicated::FORGET;
 /// Changes with their partitions.
 pub type Sections = Vec<(u16, Bytes)>;
 
-/// What a shard needs to lead. It gets another place if other hosts lead partitions too.
-type Lead = (Begin, Option<Place<LinuxSocket>>);
+/// What a shard needs to lead, with the shift of its clock. It gets another place if other hosts
+/// lead partitions too.
+type Lead = (Begin, i64, Option<Place<LinuxSocket>>);
 
 /// Shards that apply changes and serve no clients. Dropping it stops them.
 pub struct Standby {
@@ -129,9 +128,8 @@ impl Standby {
         proposers: Vec<Proposer>,
         (hosts, partitions): (&Hosts, Partitions),
     ) -> (Plane, Vec<Remote>) {
-        // The clock of this host may be behind that of the last leader.
-        clock::continue_from(restored.iter().map(|restored| restored.time_ns).max().unwrap_or(0));
-        let first_id_number = first_id_number().max(clock::monotonic_ns() / NS_PER_NUMBER);
+        let shift_ns = self.archive.folder().timeline().resume(restored.iter().map(Restored::time));
+        let first_id_number = first_id_number();
         let (known, mut plane) = (Known::of_all(&mut restored), self.starting.plane);
         let (mut places, mut remotes) = (Vec::new().into_iter(), Vec::new());
         if hosts.addresses.len() > 1 || partitions.is_split() {
@@ -145,7 +143,8 @@ impl Standby {
             let destination =
                 Destination::Cluster { proposer, first_id_number, archive: self.archive.clone() };
             // A shard that has ended meanwhile is reported when its thread is joined.
-            let _ = begin.send((Begin { destination, known: known.clone() }, places.next()));
+            let _ =
+                begin.send((Begin { destination, known: known.clone() }, shift_ns, places.next()));
         }
         (plane, remotes)
     }

@@ -12,8 +12,9 @@ use crate::limits::LOG_START_BYTES;
 use crate::path::dispatch::Reception;
 use crate::path::operations::among::{Change, Part};
 use crate::path::perform::Performer;
+use crate::queue::ids::NS_PER_NUMBER;
 use crate::queue::stores::Stores;
-use crate::queue::{GroupsOfPart, Store};
+use crate::queue::{GroupsOfPart, Now, Store};
 use crate::remote::Place;
 use crate::replication::Proposer;
 use crate::storage::StorageError;
@@ -232,7 +233,7 @@ impl<W: World> Shard<W> {
     /// Summarizes the changes that this shard has applied, for the start of all shards.
     fn restored(&mut self, created_ms: u64) -> Restored {
         let stores = &self.performer.stores;
-        let time_ns = stores.iter().map(Store::time_ns).max().unwrap_or(0);
+        let time = stores.iter().map(Store::time).max_by_key(|time| time.ns).unwrap_or_default();
         let mut known = Known { id_number: self.config.first_id_number, ..Known::default() };
         for store in stores.iter() {
             known.used.extend(store.used_partition());
@@ -254,7 +255,7 @@ impl<W: World> Shard<W> {
             known.parts.extend(parts.into_iter().filter_map(facts));
         }
         self.performer.data_created_ms = Some(created_ms);
-        Restored { last: Vec::new(), known, time_ns }
+        Restored { last: Vec::new(), known, time_ns: time.ns, wall_ms: time.wall_ms }
     }
 
     /// Turns the shard into a shard of a plane that spans several hosts. It keeps the queues of the
@@ -293,7 +294,10 @@ impl<W: World> Shard<W> {
         let partitions = self.performer.stores.partitions();
         self.proposer.iter().for_each(|it| loader.add_groups(it.archives(), partitions));
         self.performer.cache = Some(loader.cache().clone());
-        let (now, number) = (self.performer.now, self.config.first_id_number);
+        let now = self.performer.now;
+        // The wall clock, from which the configured number comes, may have been set back.
+        let number = self.config.first_id_number.max(now.ns / NS_PER_NUMBER);
+        self.config.first_id_number = number;
         self.performer.stores.iter_mut().for_each(|store| {
             store.tell_time(now);
             store.lead();
@@ -325,6 +329,14 @@ pub struct Restored {
     pub known: Known,
     /// The last time that was stored, in nanoseconds of the monotonic clock.
     pub time_ns: u64,
+    /// The wall clock at that time.
+    pub wall_ms: u64,
+}
+
+impl Restored {
+    pub(crate) fn time(&self) -> Now {
+        Now { ns: self.time_ns, wall_ms: self.wall_ms }
+    }
 }
 
 /// The facts about the queues of other shards that every shard needs.

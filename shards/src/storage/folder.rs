@@ -8,6 +8,7 @@ use super::format::{
 use super::manifest::{MANIFEST, Manifest, missing_file};
 use super::private;
 use super::replicated::CLUSTER;
+use super::timeline::Timeline;
 use crate::machine::clock;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -40,6 +41,7 @@ pub struct Folder {
     settings: FileHeader,
     /// The open settings file, which holds the lock.
     lock: File,
+    timeline: Timeline,
 }
 
 impl Folder {
@@ -122,7 +124,7 @@ impl Folder {
                 || is_unfinished(name)
         };
         private::restrict_all(path, names(path)?.into_iter().filter(is_ours));
-        Ok(Self { path: path.to_owned(), settings, lock })
+        Ok(Self { path: path.to_owned(), settings, lock, timeline: Timeline::default() })
     }
 
     /// Like [`Folder::open_existing`]. If the settings are damaged or missing, uses their copy in
@@ -136,7 +138,10 @@ impl Folder {
             (opened, _) => return Ok((opened?, None)),
         };
         let lock = File::open(path).map_err(StorageError::at(path))?;
-        Ok((Self { path: path.to_owned(), settings: copy, lock }, Some(damage)))
+        Ok((
+            Self { path: path.to_owned(), settings: copy, lock, timeline: Timeline::default() },
+            Some(damage),
+        ))
     }
 
     /// Reads the settings of a data directory, which another server may use.
@@ -200,6 +205,11 @@ impl Folder {
     /// Returns the id of the directory.
     pub fn id(&self) -> u64 {
         self.settings.folder
+    }
+
+    /// Returns the clock of the stored deadlines. In a split cluster, that of group 0 counts.
+    pub fn timeline(&self) -> &Timeline {
+        &self.timeline
     }
 
     /// Returns the header of a file that is created now.

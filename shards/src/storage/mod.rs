@@ -36,6 +36,7 @@ pub mod repair;
 pub mod repartition;
 pub mod replicated;
 pub mod room;
+pub mod timeline;
 pub mod upkeep;
 pub mod writer;
 

@@ -1,7 +1,8 @@
 //! When messages come after a restart.
 
 use ringway_protocol::{Attribute, Records, record};
-use ringway_shards::queue::Taken;
+use ringway_shards::queue::{Now, Taken};
+use ringway_shards::storage::timeline::after_downtime;
 
 use super::stage::{TestPlane, name_in, put_in};
 use crate::requests::{SECOND, advance_to, take};
@@ -55,4 +56,21 @@ fn messages_that_were_being_moved_come_back_soon() {
     let queue = store.open(&name_in(0)).expect("it was stored");
     advance_to(store, 10_007 * SECOND);
     take(store, queue, true, 10_007 * SECOND);
+}
+
+#[test]
+fn a_start_adds_only_the_downtime_to_the_stored_clock() {
+    // The wall clock when the stored clock showed 10,000 s, and at the start; the downtime.
+    for (case, last_wall, wall, downtime) in [
+        ("never set", 10_000, 10_060, 60),
+        ("set ahead before", 17_200, 17_260, 60),
+        ("set back before", 2_800, 2_860, 60),
+        ("set back meanwhile", 10_000, 2_860, 0),
+        ("set ahead before, and a little back meanwhile", 17_200, 17_190, 0),
+        ("set ahead before, which is undone", 17_200, 10_060, 60),
+        ("set back before, which is undone", 0, 10_060, 60),
+    ] {
+        let last = Now { ns: 10_000 * SECOND, wall_ms: last_wall * 1_000 };
+        assert_eq!(after_downtime(last, wall * SECOND), last.ns + downtime * SECOND, "{case}");
+    }
 }

@@ -4,6 +4,7 @@ mod alerts;
 mod asking;
 mod backlog;
 mod balanced;
+mod clocks;
 mod failover;
 mod forming;
 mod groups;

@@ -1,5 +1,6 @@
 //! `ringway serve --data`: what a killed or stopped server has stored is there after a restart.
 
+mod clocks;
 mod deleted;
 mod disks;
 mod full;

@@ -17,7 +17,7 @@ use ringway_protocol::request::{Range, Take};
 use ringway_protocol::{GroupId, Reply, Request};
 use ringway_shards::storage::folder::{Folder, files};
 use ringway_shards::storage::format::{
-    BLOCKS_VERSION, CLUSTER_VERSION, GROUPS_VERSION, JOBS_VERSION, NEWEST_VERSION,
+    AGEING_VERSION, BLOCKS_VERSION, CLUSTER_VERSION, GROUPS_VERSION, JOBS_VERSION, NEWEST_VERSION,
     OUTLINED_VERSION, OWNERS_VERSION, PLACED_VERSION, SERIES_VERSION, TOPICS_VERSION, VERSION,
 };
 
@@ -246,7 +246,7 @@ fn check(client: &Client) {
 
 #[test]
 fn the_directories_of_all_versions_are_opened() {
-    for version in (1..=VERSION).chain(OUTLINED_VERSION..=OWNERS_VERSION) {
+    for version in (1..=VERSION).chain(OUTLINED_VERSION..=OWNERS_VERSION).chain([AGEING_VERSION]) {
         let data = Data::new();
         copy(&sample(version), data.path());
         let server = data.serve(&["--shards", "1"]);

@@ -71,6 +71,11 @@ impl Node {
             peer.stored_format = peer.stored_format.max(envelope.format);
         }
         peer.address.clone_from(address);
+        if let Some(ns) = envelope.clock_ns {
+            let corrects =
+                from == self.core.raft.leader_id && matches!(envelope.body, Some(Body::Report(_)));
+            self.config.archive.folder().timeline().hear(ns, corrects);
+        }
         true
     }
 
@@ -248,6 +253,7 @@ impl Node {
             writes: self.log().files.writes,
             format: self.config.format,
             group: self.config.group.into(),
+            clock_ns: self.config.archive.folder().timeline().now_ns(),
             body: Some(body),
         };
         self.output.envelopes.push((address, envelope));

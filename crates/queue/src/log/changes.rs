@@ -11,6 +11,7 @@
 //! recorded either.
 
 pub(crate) mod job;
+pub(crate) mod reservations;
 pub(crate) mod returned;
 pub(crate) mod series;
 
@@ -136,8 +137,9 @@ changes! {
     /// A lease belongs to a subscription or to an operation that moves messages. Neither survives a
     /// restart of the server.
     30 Pushed { queue: u32, lease: LeaseId }
-    /// A log continues at a later sequence, and the messages in between are gone. This change and
-    /// the next three occur only in checkpoints.
+    /// A log continues at a later sequence, and the messages in between are gone. A queue with
+    /// the level `memory` reserves sequences in this way. Otherwise, this change and the next three
+    /// occur only in checkpoints.
     31 Continued { queue: u32, sequence: u64 }
     /// Messages that a queue holds. They are appended to their log.
     32 Held { queue: u32, sequence: u64, count: u32, records: &'a [u8] }
@@ -201,6 +203,9 @@ changes! {
     58 Explained { queue: u32, group: u16, sequence: u64, error: &'a str, traceback: &'a str }
     /// A lease belongs to a receive of SQS, whose attempt id has this hash, or 0.
     59 Received { queue: u32, lease: LeaseId, attempt: u64 }
+    /// Follows `Group` with the whole number and the whole last incarnation, once a queue has had
+    /// more than 65,535 groups. It needs format 13.
+    60 GroupNumbered { queue: u32, number: u64, last: u64 }
     /// Consecutive [records](super::records) of history.
     67 History { queue: u32, kind: u8, position: u64, bytes: &'a [u8] }
     /// Like `History`, without the bytes. If there are none, it only tells the next position.
@@ -251,6 +256,8 @@ pub(crate) struct Recorded {
     pub must_sync: bool,
     /// The levels of queues that are not durable, by slot.
     pub levels: BTreeMap<u32, Level>,
+    /// The ends of the [`reservations`] that this store has recorded, by slot.
+    reserved: BTreeMap<u32, u64>,
     /// Caches the slot and the level of the queue that was looked up last.
     last: (u32, Level),
 }
@@ -292,6 +299,7 @@ impl Changes {
                 recorded.set_level(queue.slot() as u32, options.level);
             }
             Change::Altered { queue, options } => recorded.set_level(*queue, options.level),
+            Change::Deleted { queue } => _ = recorded.reserved.remove(queue),
             _ => {}
         }
         let queue = change.queue().filter(|_| change.is_of_messages());
@@ -315,6 +323,11 @@ impl Changes {
             recorded.noted = Some(self.now);
         }
         Some(&mut recorded.bytes)
+    }
+
+    /// Records only the time.
+    pub fn record_time(&mut self) {
+        self.begin(None);
     }
 
     /// Exchanges the buffer for recorded changes. Both buffers must be empty.
@@ -382,6 +395,7 @@ impl Change<'_> {
             | Change::Paused { queue, .. }
             | Change::Deleted { queue }
             | Change::Group { queue, .. }
+            | Change::GroupNumbered { queue, .. }
             | Change::Joined { queue, .. }
             | Change::Purged { queue, .. }
             | Change::GroupDeleted { queue, .. }
@@ -449,6 +463,7 @@ impl Change<'_> {
                 | Change::Paused { .. }
                 | Change::Deleted { .. }
                 | Change::Group { .. }
+                | Change::GroupNumbered { .. }
                 | Change::Joined { .. }
                 | Change::GroupDeleted { .. }
                 | Change::Bound { .. }

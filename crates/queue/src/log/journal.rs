@@ -24,6 +24,8 @@ const SHORT_BYTES: usize = 4 << 10;
 pub struct Journal {
     appended: Cell<u64>,
     committed: Cell<u64>,
+    /// The position of the last change on which queues with the level `memory` depend too.
+    needed_by_all: Cell<u64>,
     /// The storage format that all members of the cluster read; `None` on a single host.
     format: Cell<Option<u32>>,
     /// The bytes of dead letters for which the log has room in this turn, if it has said so.
@@ -63,6 +65,17 @@ impl Journal {
     pub fn commit(&self, position: u64) {
         debug_assert!(position <= self.appended.get(), "only what was recorded is stored");
         self.committed.set(position.max(self.committed.get()));
+    }
+
+    /// Lets even the replies about queues with the level `memory` wait for the last change.
+    pub(crate) fn hold_all_replies(&self) {
+        self.needed_by_all.set(self.appended());
+    }
+
+    /// Returns true while even the replies about queues with the level `memory` have to wait.
+    #[inline]
+    pub fn holds_all_replies(&self) -> bool {
+        self.needed_by_all.get() > self.committed()
     }
 
     /// Sets the bytes that the ends of jobs may record until the next call: dead letters and long

@@ -24,6 +24,12 @@ pub(crate) fn priority_of(sequence: u64) -> usize {
     (sequence >> PRIORITY_SHIFT) as usize
 }
 
+/// Returns a sequence without the numbers of its log and its part.
+#[inline]
+pub(crate) fn count_of(sequence: u64) -> u64 {
+    sequence & ((1 << PART_SHIFT) - 1)
+}
+
 /// Reverses the order of priorities in a sequence, so that the most urgent messages have the lowest
 /// sequences. Applied twice, it returns the original sequence.
 pub(crate) fn turned(sequence: u64) -> u64 {
@@ -59,7 +65,7 @@ impl Logs {
 
     /// Lets all logs begin at a later sequence. They must be empty.
     pub fn begin_at(&mut self, offset: u64) {
-        self.base |= offset & ((1 << PART_SHIFT) - 1);
+        self.base |= count_of(offset);
         self.more = None;
         let base = self.base;
         self.first.next_sequence = base;

@@ -4,12 +4,13 @@ use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::reply::{Description, ListEntry, QUEUE_COLUMNS};
 use ringway_protocol::request::{GroupFlags, Start};
-use ringway_protocol::{Code, GroupId, Level, QueueId, QueueName, QueueOptions, Rejection};
+use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
 
 use crate::clock::Now;
 use crate::limits::EXPIRED_PER_CALL_MAX;
 use crate::log::changes::Change;
 use crate::state::catalog::fit;
+use crate::state::groups::GroupNumber;
 use crate::state::queue::{Pause, Queue};
 use crate::store::Store;
 
@@ -23,6 +24,7 @@ use crate::store::Store;
 /// ```text
 ///  | last_incarnation u16 | pause u8 | 0 u8 | groups u32 |
 ///  then for each: | group u32 | flags u8 | name_length u8 | name ... |
+///  after 65,535 groups, the whole numbers: | last_incarnation u64 | for each: group u64 |
 /// ```
 impl Store {
     /// Sets the first number for the ids of queues, leases, subscriptions and blobs, none of which
@@ -253,15 +255,19 @@ impl Store {
     /// Appends the groups and the pause state of a queue to `out`, for [`Store::take_on_traits`].
     pub fn write_traits(&self, id: QueueId, out: &mut Vec<u8>) -> Result<(), Rejection> {
         let Queue { groups, pause, .. } = self.catalog.get(id)?;
-        out.extend_from_slice(&groups.last_incarnation.to_le_bytes());
+        out.extend_from_slice(&(groups.last_incarnation as u16).to_le_bytes());
         out.extend_from_slice(&[u8::from(pause.puts) | u8::from(pause.takes) << 1, 0]);
         out.extend_from_slice(&(groups.len() as u32).to_le_bytes());
-        for (index, group) in groups.iter() {
+        for (_, group) in groups.iter() {
             let GroupFlags { paused, single_active } = group.flags();
             let flags = u8::from(paused) | u8::from(single_active) << 1;
-            out.extend_from_slice(&groups.id(index).0.to_le_bytes());
+            out.extend_from_slice(&group.number.short().0.to_le_bytes());
             out.extend_from_slice(&[flags, group.name().len() as u8]);
             out.extend_from_slice(group.name().as_bytes());
+        }
+        if groups.have_long_numbers() {
+            out.extend_from_slice(&groups.last_incarnation.to_le_bytes());
+            out.extend(groups.iter().flat_map(|(_, group)| group.number.0.to_le_bytes()));
         }
         Ok(())
     }
@@ -278,19 +284,27 @@ impl Store {
         now: Now,
     ) -> Result<(), Rejection> {
         let mut reader = Reader::new(traits);
-        let (last_incarnation, pause) = (reader.u16()?, reader.u8()?);
+        let (mut last_incarnation, pause) = (u64::from(reader.u16()?), reader.u8()?);
         reader.reserved(1)?;
         let mut wanted = Vec::new();
         for _ in 0..reader.u32()? {
-            let (group, flags) = (GroupId(reader.u32()?), reader.u8()?);
+            let (group, flags) = (GroupNumber(reader.u32()?.into()), reader.u8()?);
             let length = usize::from(reader.u8()?);
             let flags = GroupFlags { paused: flags & 1 != 0, single_active: flags & 2 != 0 };
             wanted.push((group, flags, text(reader.bytes(length)?)?));
         }
+        if !reader.is_empty() {
+            last_incarnation = reader.u64()?;
+            for (group, ..) in &mut wanted {
+                *group = GroupNumber(reader.u64()?);
+            }
+        }
+        let groups = &mut self.catalog.get_mut(id)?.groups;
+        groups.last_incarnation = last_incarnation.max(groups.last_incarnation);
         for (group, flags, name) in &wanted {
             let groups = &mut self.catalog.get_mut(id)?.groups;
             match groups.get(group.index()) {
-                Some(newer) if newer.incarnation > last_incarnation => continue,
+                Some(newer) if newer.number.incarnation() > last_incarnation => continue,
                 Some(_) => groups.relabel(*group, name),
                 None => {
                     groups.insert(*group, name);
@@ -302,14 +316,11 @@ impl Store {
         }
         let groups = &self.catalog.get(id)?.groups;
         let is_wanted = |index| wanted.iter().any(|(group, ..)| group.index() == index);
-        let old = groups.iter().filter(|(_, group)| group.incarnation <= last_incarnation);
+        let old = groups.iter().filter(|(_, group)| group.number.incarnation() <= last_incarnation);
         let found = old.map(|(index, _)| index);
         let unlisted: Vec<usize> = found.filter(|index| !is_wanted(*index)).collect();
         unlisted.into_iter().for_each(|index| self.remove_group(id, index));
-        let queue = self.catalog.get_mut(id)?;
-        let last_incarnation = last_incarnation.max(queue.groups.last_incarnation);
-        queue.groups.last_incarnation = last_incarnation;
-        let first = queue.groups.iter().next().map(|(index, _)| index);
+        let first = self.catalog.get(id)?.groups.iter().next().map(|(index, _)| index);
         self.record_group(id, first.expect("a queue has a group"));
         self.pause(id, pause & 1 != 0, pause & 2 != 0)
     }

@@ -7,12 +7,13 @@ use ringway_protocol::{Code, GroupId, QueueId, QueueName, Rejection};
 use crate::clock::Now;
 use crate::log::Log;
 use crate::log::changes::{Change, List};
+use crate::log::journal::AGEING_FORMAT;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::segment::NO_KEY;
 use crate::log::segment::kept::Revival;
 use crate::log::segments::Segments;
 use crate::state::ending::Ending;
-use crate::state::groups::GroupSlot;
+use crate::state::groups::{GroupNumber, GroupSlot, SHORT_INCARNATION_MAX};
 use crate::state::keys::Keys;
 use crate::state::purges::Going;
 use crate::state::queue::{Queue, lifetime_ms};
@@ -44,7 +45,13 @@ impl Store {
             let sentence = "the queue has as many groups as it may have";
             return Err(Rejection::new(Code::ResourceExhausted, sentence));
         }
-        let index = queue.groups.add(name)?;
+        if queue.groups.last_incarnation == SHORT_INCARNATION_MAX
+            && !self.segments.changes.journal.allows(AGEING_FORMAT)
+        {
+            let sentence = "the queue has had 65,535 groups: upgrade all hosts to create more";
+            return Err(Rejection::new(Code::ResourceExhausted, sentence));
+        }
+        let index = queue.groups.add(name);
         queue.groups.at_mut(index).set_flags(flags);
         let group = queue.groups.id(index);
         self.record_group(id, index);
@@ -63,18 +70,9 @@ impl Store {
     /// Records the number, the name and the flags of a group after a change.
     pub(crate) fn record_group(&mut self, id: QueueId, index: usize) {
         let Ok(queue) = self.catalog.get(id) else { return };
-        self.segments.changes.record(|| {
-            let (group, groups) = (queue.groups.at(index), &queue.groups);
-            let GroupFlags { paused, single_active } = group.flags();
-            Change::Group {
-                queue: id.slot() as u32,
-                group: groups.id(index),
-                paused,
-                single_active,
-                last: groups.last_incarnation,
-                name: group.name(),
-            }
-        });
+        for change in queue.groups.describe(id.slot() as u32, index) {
+            self.segments.changes.record(|| change);
+        }
     }
 
     /// Creates the cursors of a new group, which begin at these sequences. Visits segments of the
@@ -240,7 +238,7 @@ impl Store {
     /// Returns the groups of a part of a spread queue.
     pub fn groups_of_part(&self, id: QueueId) -> Result<GroupsOfPart, Rejection> {
         let groups = &self.catalog.get(id)?.groups;
-        let all = groups.iter().map(|(index, group)| (groups.id(index), group.name().into()));
+        let all = groups.iter().map(|(_, group)| (group.number, group.name().into()));
         let (groups, last_incarnation) = (all.collect(), groups.last_incarnation);
         Ok(GroupsOfPart { groups, last_incarnation })
     }
@@ -257,6 +255,7 @@ impl Store {
         if has.last_incarnation == wanted.last_incarnation && has.groups == wanted.groups {
             return Ok(());
         }
+        self.catalog.get_mut(id)?.groups.last_incarnation = wanted.last_incarnation;
         // The queue must always have a group, so the unwanted groups are removed last.
         for (group, name) in wanted.groups.iter().filter(|group| !has.groups.contains(group)) {
             let groups = &mut self.catalog.get_mut(id)?.groups;
@@ -270,10 +269,9 @@ impl Store {
             }
         }
         let is_wanted =
-            |old: &GroupId| wanted.groups.iter().any(|(it, _)| it.index() == old.index());
+            |old: &GroupNumber| wanted.groups.iter().any(|(it, _)| it.index() == old.index());
         let old = has.groups.iter().filter(|(group, _)| !is_wanted(group));
         old.for_each(|(group, _)| self.remove_group(id, group.index()));
-        self.catalog.get_mut(id)?.groups.last_incarnation = wanted.last_incarnation;
         let (first, _) = wanted.groups.first().expect("a queue has a group");
         self.record_group(id, first.index());
         Ok(())
@@ -284,9 +282,9 @@ impl Store {
 #[derive(Clone, Debug, Default)]
 pub struct GroupsOfPart {
     /// Their numbers and names.
-    pub groups: Vec<(GroupId, Box<str>)>,
+    pub groups: Vec<(GroupNumber, Box<str>)>,
     /// The highest incarnation that a group of this part has had.
-    pub last_incarnation: u16,
+    pub last_incarnation: u64,
 }
 
 impl GroupsOfPart {
@@ -297,7 +295,7 @@ impl GroupsOfPart {
         let newest = parts.iter().max_by_key(|part| part.last_incarnation);
         let mut all = newest.map(|part| (*part).clone()).unwrap_or_default();
         let is_in_all =
-            |group: &(GroupId, Box<str>)| parts.iter().all(|it| it.groups.contains(group));
+            |group: &(GroupNumber, Box<str>)| parts.iter().all(|it| it.groups.contains(group));
         // No group is in all parts if the only group was being replaced. Then the groups of the
         // newest part are kept.
         if all.groups.iter().any(is_in_all) {

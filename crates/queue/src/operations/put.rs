@@ -222,6 +222,7 @@ impl Queue {
         let size = size_for(wanted, self.options.bytes_max);
         let passing = self.puts.per_second(now.ns) * bytes.len() as u64 / u64::from(left.max(1));
         let (slot, log) = (self.id.slot() as u32, self.logs.at_mut(priority));
+        segments.changes.reserve_sequences(slot, log.next_sequence());
         let sizes = segment_bytes();
         let slack = sizes[size_for(passing / SLACKS_PER_SECOND, self.options.bytes_max)];
         if bytes.len() <= sizes[size] && log.tail_room(segments) <= sizes[size] / 8 {

@@ -17,7 +17,7 @@ use crate::log::piece::{Budget, FreeRun, Piece};
 use crate::log::ready::merged;
 use crate::log::segments::{Segments, Spot};
 use crate::state::ending::Ending;
-use crate::state::groups::GroupSlot;
+use crate::state::groups::{GroupNumber, GroupSlot};
 use crate::state::keys::KeyStates;
 use crate::state::leases::{Consumer, Leases, Taker, Terms};
 use crate::state::purges::Going;
@@ -77,6 +77,13 @@ impl Store {
             Change::Group { queue, group, paused, single_active, last, name } => {
                 let flags = GroupFlags { paused, single_active };
                 self.set_group(queue, group, flags, name, last);
+            }
+            Change::GroupNumbered { queue, number, last } => {
+                let (groups, number) =
+                    (&mut self.catalog.at_mut(queue).groups, GroupNumber(number));
+                groups.get(number.index()).ok_or(UNFIT)?;
+                groups.at_mut(number.index()).set_number(number);
+                groups.last_incarnation = last;
             }
             Change::Joined { queue, group, starts } => {
                 let starts: Vec<u64> = starts.iter().collect();
@@ -285,11 +292,12 @@ impl Store {
         last_incarnation: u16,
     ) {
         let groups = &mut self.catalog.at_mut(slot).groups;
+        let group = GroupNumber(group.0.into());
         match groups.get(group.index()) {
             Some(_) => groups.relabel(group, name),
             None => groups.insert(group, name),
         }
-        groups.last_incarnation = last_incarnation;
+        groups.last_incarnation = last_incarnation.into();
         groups.at_mut(group.index()).set_flags(flags);
     }
 

@@ -9,6 +9,7 @@ use ringway_protocol::QueueId;
 
 use crate::clock::Now;
 use crate::containers::slab::NIL;
+use crate::log::changes::reservations::first_unused;
 use crate::state::leases::{GRACE_NS, Taker};
 use crate::store::Store;
 
@@ -21,9 +22,7 @@ impl Store {
         let now = self.segments.changes.now;
         self.catalog.find_free(now.ns);
         for queue in self.catalog.iter_mut().filter(|queue| queue.options.level.is_memory()) {
-            // The queue's messages are gone, but clients may still know their sequences. Continue
-            // at the time in microseconds, which is higher than the number of messages so far.
-            queue.logs.begin_at(now.ns / 1_000);
+            queue.logs.begin_at(first_unused(queue.logs.first.next_sequence(), now));
         }
         self.await_consumers(now);
         self.forget_stale_errors();

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
 
-use ringway_protocol::request::GroupFlags;
 use ringway_protocol::{QueueId, SpreadOrder};
 
 use super::payloads::write_outlined;
@@ -48,6 +47,16 @@ impl Store {
     /// Returns the current time of the store, in nanoseconds of the monotonic clock.
     pub fn time_ns(&self) -> u64 {
         self.segments.changes.now.ns
+    }
+
+    /// Returns both clocks of the store. While it follows, they are the last recorded ones.
+    pub fn time(&self) -> Now {
+        self.segments.changes.now
+    }
+
+    /// Records the clocks without a change, so that the next start can measure its downtime.
+    pub fn record_time(&mut self) {
+        self.segments.changes.record_time();
     }
 
     /// Returns the number of messages that are lost if the process ends now. Visits the queues that
@@ -374,11 +383,8 @@ fn write_queue(queue: &Queue, writer: &mut Writer<'_>) -> io::Result<()> {
     if puts || takes {
         writer.add(&Change::Paused { queue: slot, puts, takes })?;
     }
-    let last = queue.groups.last_incarnation;
-    for (index, group) in queue.groups.iter() {
-        let GroupFlags { paused, single_active } = group.flags();
-        let (id, name) = (queue.groups.id(index), group.name());
-        writer.add(&Change::Group { queue: slot, group: id, paused, single_active, last, name })?;
+    for (index, _) in queue.groups.iter() {
+        queue.groups.describe(slot, index).try_for_each(|change| writer.add(&change))?;
         if index > 0 {
             // The group begins before the first message.
             let starts = List::Values(&[0]);

@@ -323,6 +323,7 @@ impl Repartition {
             }
             Change::Paused { .. }
             | Change::Group { .. }
+            | Change::GroupNumbered { .. }
             | Change::Joined { .. }
             | Change::GroupDeleted { .. }
             | Change::Bound { .. }

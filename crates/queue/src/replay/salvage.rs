@@ -209,8 +209,10 @@ impl Salvage {
             Change::Renamed { queue, name } => self.free_name(name, queue),
             Change::Group { queue, group, .. } if !self.has_group(queue, group.index()) => {
                 self.store.apply_one(change).ok()?;
-                let starts = match Change::decode(&mut Reader::new(next)) {
-                    Ok(Change::Joined { starts, .. }) => starts,
+                let mut reader = Reader::new(next);
+                let mut next = std::iter::from_fn(|| Change::decode(&mut reader).ok());
+                let starts = match next.find(|it| !matches!(it, Change::GroupNumbered { .. })) {
+                    Some(Change::Joined { starts, .. }) => starts,
                     _ => List::Values(&[]),
                 };
                 let joined = Change::Joined { queue, group: group.index() as u16, starts };

@@ -125,6 +125,10 @@ impl Catalog {
     /// earlier queue in a free slot may have had any number up to the current time, so the slot's
     /// number is advanced accordingly.
     pub fn find_free(&mut self, now_ns: u64) {
+        if self.slots.is_empty() {
+            // The catalog may have begun before the clock of the stored queues was known.
+            self.first.1 = self.first.1.min(now_ns);
+        }
         let reached = self.reached(now_ns);
         self.free.clear();
         for (place, slot) in self.slots.iter_mut().enumerate() {

@@ -3,6 +3,7 @@
 //! The position of a group is in the cursors of the queue's logs, at the group's index. The methods
 //! that create, change and delete groups are in `operations::groups`.
 
+use ringway_protocol::limits::GROUPS_PER_QUEUE_MAX;
 use ringway_protocol::request::GroupFlags;
 use ringway_protocol::{Code, GroupId, Rejection};
 
@@ -12,6 +13,7 @@ use super::waits::Turns;
 use super::weights::Rotation;
 use crate::containers::rarely::Rarely;
 use crate::containers::slab::NIL;
+use crate::log::changes::Change;
 
 /// Names a group within its store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,10 +30,41 @@ const DEFAULT_GROUP: &str = "default";
 const NO_SUCH_GROUP: Rejection =
     Rejection::new(Code::NoSuchGroup, "the queue has no group of that number or name");
 
-const NO_MORE_NUMBERS: Rejection = Rejection::new(
-    Code::ResourceExhausted,
-    "the queue has made 65,535 groups, as many as it can number: use those that it has",
-);
+/// The highest incarnation that formats before 13 can store.
+pub(crate) const SHORT_INCARNATION_MAX: u64 = u16::MAX as u64;
+
+/// Names a group of a queue for ever: 48 bits of incarnation, which counts the groups that the
+/// queue has created, and 16 bits of index.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct GroupNumber(pub u64);
+
+impl GroupNumber {
+    fn new(incarnation: u64, index: usize) -> Self {
+        Self(incarnation << 16 | index as u64)
+    }
+
+    pub(crate) fn index(self) -> usize {
+        self.short().index()
+    }
+
+    pub(crate) fn incarnation(self) -> u64 {
+        self.0 >> 16
+    }
+
+    /// Returns the index with the lower 16 bits of the incarnation.
+    pub(crate) fn short(self) -> GroupId {
+        GroupId(self.0 as u32)
+    }
+
+    /// Returns the id for clients. An index needs only ten bits, so six further bits of the
+    /// incarnation fit above it, and an id returns after 2^22 incarnations at the earliest.
+    fn id(self) -> GroupId {
+        let further = ((self.0 >> 32) as u16) << GROUPS_PER_QUEUE_MAX.ilog2();
+        GroupId(self.short().0 | u32::from(further))
+    }
+}
+
+const _: () = assert!(GROUPS_PER_QUEUE_MAX == 1 << 10, "ids of stored groups must not change");
 
 /// The counters of a group since it was created, in messages unless stated otherwise.
 #[derive(Clone, Copy, Default, Debug)]
@@ -86,8 +119,9 @@ const UNKEYED: &str = ".unkeyed";
 pub(crate) struct Group {
     /// The name, or `None` for [`DEFAULT_GROUP`].
     pub name: Option<Box<str>>,
-    /// Distinguishes the group from earlier ones with the same index: both are part of its number.
-    pub incarnation: u16,
+    pub number: GroupNumber,
+    /// Caches `number.id()`, which each take compares.
+    id: GroupId,
     pub paused: bool,
     pub single_active: bool,
     /// Number of leased messages.
@@ -132,10 +166,11 @@ impl Group {
     }
 
     /// Creates a group without a name. The caller must set a name unless it is the default group.
-    fn new(incarnation: u16) -> Self {
+    fn new(number: GroupNumber) -> Self {
         Self {
             name: None,
-            incarnation,
+            number,
+            id: number.id(),
             paused: false,
             single_active: false,
             leased: 0,
@@ -151,6 +186,10 @@ impl Group {
 
     pub fn name(&self) -> &str {
         self.name.as_deref().unwrap_or(DEFAULT_GROUP)
+    }
+
+    pub fn set_number(&mut self, number: GroupNumber) {
+        (self.number, self.id) = (number, number.id());
     }
 
     fn set_name(&mut self, name: &str) {
@@ -175,20 +214,20 @@ pub(crate) struct Groups {
     more: Vec<Option<Box<Group>>>,
     /// The highest incarnation that a group of this queue has had. It is equal in all parts of a
     /// spread queue, so that later groups get the same numbers.
-    pub last_incarnation: u16,
+    pub last_incarnation: u64,
 }
 
 impl Groups {
     /// Creates the groups of a new queue: only the default group.
     pub fn new() -> Self {
-        Self { first: Some(Group::new(0)), more: Vec::new(), last_incarnation: 0 }
+        Self { first: Some(Group::new(GroupNumber(0))), more: Vec::new(), last_incarnation: 0 }
     }
 
     /// Returns the group with this number and its index.
     #[inline]
     pub fn find(&self, group: GroupId) -> Result<(usize, &Group), Rejection> {
-        let index = group.index();
-        let found = self.get(index).filter(|found| found.incarnation == group.incarnation());
+        let index = (group.0 % GROUPS_PER_QUEUE_MAX) as usize;
+        let found = self.get(index).filter(|found| found.id == group);
         found.map(|found| (index, found)).ok_or(NO_SUCH_GROUP)
     }
 
@@ -200,7 +239,7 @@ impl Groups {
 
     /// Returns the number of the group at an index.
     pub fn id(&self, index: usize) -> GroupId {
-        GroupId::new(self.at(index).incarnation, index as u16)
+        self.at(index).id
     }
 
     #[inline(always)]
@@ -270,19 +309,38 @@ impl Groups {
     }
 
     /// Adds a group and returns its index. The group gets a number that no earlier group has had.
-    pub fn add(&mut self, name: &str) -> Result<usize, Rejection> {
-        self.last_incarnation = self.last_incarnation.checked_add(1).ok_or(NO_MORE_NUMBERS)?;
+    pub fn add(&mut self, name: &str) -> usize {
+        self.last_incarnation += 1;
+        // Clients use the id of the default group without asking for it.
+        if GroupNumber::new(self.last_incarnation, 0).id() == GroupId::DEFAULT {
+            self.last_incarnation += 1;
+        }
         let free = (0..).find(|index| self.get(*index).is_none());
         let index = free.expect("the index after the last group is free");
-        self.insert(GroupId::new(self.last_incarnation, index as u16), name);
-        Ok(index)
+        self.insert(GroupNumber::new(self.last_incarnation, index), name);
+        index
+    }
+
+    /// Returns true if an incarnation may need more than the 16 bits of formats before 13.
+    pub fn have_long_numbers(&self) -> bool {
+        self.last_incarnation > SHORT_INCARNATION_MAX
+    }
+
+    /// Returns the changes that describe the number, the name and the flags of a group.
+    pub fn describe(&self, queue: u32, index: usize) -> impl Iterator<Item = Change<'_>> {
+        let (group, last) = (self.at(index), self.last_incarnation);
+        let Group { number, paused, single_active, .. } = *group;
+        let (name, group) = (group.name(), number.short());
+        let short = Change::Group { queue, group, paused, single_active, last: last as u16, name };
+        let long = Change::GroupNumbered { queue, number: number.0, last };
+        std::iter::once(short).chain(self.have_long_numbers().then_some(long))
     }
 
     /// Adds a group with the number that it has in another part or store. Its index must be free.
-    pub fn insert(&mut self, id: GroupId, name: &str) {
-        let index = id.index();
+    pub fn insert(&mut self, number: GroupNumber, name: &str) {
+        let index = number.index();
         debug_assert!(self.get(index).is_none(), "the place of a new group is free");
-        let mut group = Group::new(id.incarnation());
+        let mut group = Group::new(number);
         group.set_name(name);
         if index == 0 {
             self.first = Some(group);
@@ -296,9 +354,9 @@ impl Groups {
 
     /// Replaces the number and the name of a group. They must not change once clients use the
     /// queue.
-    pub fn relabel(&mut self, id: GroupId, name: &str) {
-        let group = self.at_mut(id.index());
-        group.incarnation = id.incarnation();
+    pub fn relabel(&mut self, number: GroupNumber, name: &str) {
+        let group = self.at_mut(number.index());
+        group.set_number(number);
         if group.name() != name {
             group.set_name(name);
         }
@@ -322,22 +380,5 @@ impl Group {
 
     pub(crate) fn set_flags(&mut self, flags: GroupFlags) {
         (self.paused, self.single_active) = (flags.paused, flags.single_active);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_number_names_one_group_and_no_other() {
-        let mut groups = Groups::new();
-        for number in 1..=u16::MAX {
-            let index = groups.add("g").expect("there are numbers left");
-            assert_eq!(groups.id(index), GroupId::new(number, 1));
-            groups.remove(index);
-        }
-        assert_eq!(groups.add("g").map_err(|why| why.code), Err(Code::ResourceExhausted));
-        assert_eq!(groups.len(), 1);
     }
 }

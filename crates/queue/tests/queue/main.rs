@@ -8,6 +8,7 @@
 //! | `semantics`, `push`, `leases`, `blobs`, `keys`, `quotas`, `control` | one feature each |
 //! | `suspects` | many messages that may crash their consumers are delivered quickly |
 //! | `restarts` | ids from before a restart are not valid |
+//! | `wear` | groups and sequences do not run out or repeat |
 //! | `groups_of_parts` | the groups of a spread queue after a crash |
 //! | `held`, `memory`, `idle`, `bounded` | memory and time that queues use |
 //! | `emptied` | long queues are purged and deleted over several turns |
@@ -38,3 +39,4 @@ mod semantics;
 mod stores;
 mod support;
 mod suspects;
+mod wear;

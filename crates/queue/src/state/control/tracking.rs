@@ -107,7 +107,7 @@ impl Queue {
 
     fn oldest_group(&self, except: Option<usize>) -> usize {
         let groups = self.groups.iter().filter(|(index, _)| Some(*index) != except);
-        groups.min_by_key(|(_, group)| group.incarnation).map_or(0, |(index, _)| index)
+        groups.min_by_key(|(_, group)| group.number.incarnation()).map_or(0, |(index, _)| index)
     }
 
     /// Notes the new sequence of a scheduled message that is due.
