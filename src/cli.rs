@@ -9,7 +9,7 @@ use clap_complete::Shell;
 use crate::failure::{Failure, Outcome};
 use crate::{
     bench, cert, cluster, compare, data, demo, doctor, flow, job, load, output, results, schedule,
-    secrets, serve, token, top, tune,
+    secrets, serve, token, top, tune, usage,
 };
 
 /// What follows the list of commands in `--help`.
@@ -65,6 +65,8 @@ enum Command {
     Work(Box<ringway_pool::WorkArguments>),
     /// Show queues, shards and workers, live
     Top(Box<top::TopArguments>),
+    /// Show what uses the memory and the disk of a server, by kind and by queue
+    Usage(usage::UsageArguments),
     /// List, check and copy the directory of `serve --data`, also while a server uses it
     Data(data::DataArguments),
     /// Create a cluster of three or five hosts, show its members and change them
@@ -111,6 +113,7 @@ pub fn run() -> ExitCode {
         Command::Schedule(arguments) => schedule::run(*arguments),
         Command::Flow(arguments) => flow::run(arguments),
         Command::Work(arguments) => ringway_pool::run(*arguments),
+        Command::Usage(arguments) => usage::run(arguments),
         Command::Top(arguments) => top::run(*arguments),
         Command::Data(arguments) => data::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),

@@ -28,6 +28,7 @@ mod token;
 mod top;
 mod tune;
 mod units;
+mod usage;
 mod users;
 mod variables;
 

@@ -290,6 +290,14 @@ pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
 pub const SHED_GROWTH_PERCENT: u64 = 80;
 /// Percent of the memory budget that retries may fill. Puts to small queues still work there.
 pub const RETRIES_PERCENT: u64 = 85;
+/// Usage in percent from which unused capacity of tables is given back without waiting for seconds.
+pub(crate) const SCARCE_PERCENT: u64 = 50;
+/// Usage in percent from which the queues that deduplicate are refused, if they have most of it.
+pub(crate) const SHED_DEDUP_PERCENT: u64 = 70;
+/// That concerns the queues whose deduplication has this fraction of the budget.
+pub(crate) const LARGE_DEDUP_DIVISOR: u64 = 1_024;
+/// Bytes by which the process must have grown, so that an idle shard lets the allocator release.
+pub(crate) const RELEASED_BYTES_MIN: u64 = 1 << 20;
 /// Usage in percent of the memory budget at which all puts are refused.
 pub const SHED_PUTS_PERCENT: u64 = 90;
 /// Usage in percent of the memory budget at which new connections are refused.

@@ -163,6 +163,7 @@ pub struct Shard<W: World> {
     pub(crate) stops_by_ns: Option<u64>,
     pub(crate) turns: Turns,
     growth: Growth,
+    counted: memory::Counted,
     work: usize,
 }
 
@@ -242,6 +243,7 @@ impl<W: World> Shard<W> {
             stops_by_ns: None,
             turns: Turns::new(),
             growth: Growth::default(),
+            counted: memory::Counted::default(),
             work: 0,
             config,
         };
@@ -249,6 +251,7 @@ impl<W: World> Shard<W> {
         shard.performer.stores.iter_mut().for_each(|store| store.begin_ids_at(number, now));
         (shard.performer.now, shard.performer.started_ms) = (now, now.ms());
         shard.performer.budget_bytes = shard.config.budget.bytes();
+        shard.performer.budget = Some(shard.config.budget.clone());
         shard
     }
 
@@ -259,6 +262,7 @@ impl<W: World> Shard<W> {
         self.performer.now = read_clocks(&mut self.world);
         self.performer.stores.tell_time(self.performer.now);
         self.performer.gate.begin_turn(self.performer.now.ns, || self.performer.renames());
+        self.keep_accounts(); //  count the memory and the state of the queues that have changed
         self.watch_memory(); //   decide which requests to refuse for lack of memory
         self.note_history(); //   read the counters of the queues, if a minute has ended
         self.reap(); //           collect completions

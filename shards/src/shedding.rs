@@ -57,6 +57,8 @@ pub struct Budget {
     used: AtomicU64,
     /// The bytes that the next checkpoint will need.
     reserved: AtomicU64,
+    /// The memory with which the queues of all shards detect repeated puts.
+    dedup: AtomicU64,
     shed: AtomicU8,
     look_at_ns: AtomicU64,
     /// The current step lasts at least until then, so that repeated peaks count as one.
@@ -88,6 +90,7 @@ impl Budget {
         Self {
             bytes,
             used,
+            dedup: AtomicU64::new(0),
             reserved,
             shed,
             look_at_ns,
@@ -137,6 +140,12 @@ impl Budget {
             sums.iter_mut().zip(held).for_each(|(sum, held)| sum.join(*held));
         }
         sums
+    }
+
+    /// Changes the part of one shard in the memory for deduplication, and returns the sum.
+    pub(crate) fn count_dedup(&self, own: &mut u64, bytes: u64) -> u64 {
+        let more = bytes.wrapping_sub(std::mem::replace(own, bytes));
+        self.dedup.fetch_add(more, Ordering::Relaxed).wrapping_add(more)
     }
 
     /// The current step.

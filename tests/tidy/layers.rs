@@ -22,7 +22,7 @@ const LAYERS: &[&[&str]] = &[
 const QUEUE_LAYERS: &[&[&str]] = &[
     &["history", "listing", "invariants"],
     &["stores"],
-    &["replay"],
+    &["replay", "accounts"],
     &["jobs"],
     &["operations"],
     &["store"],

@@ -100,6 +100,8 @@ pub use requests::{
 };
 /// The options of a queue by their names.
 pub use ringway_jobs::definition::{Patch as QueuePatch, Value as OptionValue};
+/// What uses the memory and the disk of a server.
+pub use ringway_jobs::usage::{HostUsage, QueueUsage, Usage, Used};
 /// The values of job control.
 pub use ringway_jobs::words::{
     Begin as JobBegin, Begun as JobBegun, Controls, Failure as JobFailure, Job, JobList, JobPage,

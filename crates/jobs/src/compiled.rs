@@ -23,6 +23,7 @@ static INSTANCES: &[fn(&str) -> Option<String>] = &[
     both_ways::<queues::OwnLease>,
     both_ways::<Vec<queues::Found>>,
     both_ways::<Vec<queues::MoveTask>>,
+    both_ways::<crate::usage::Usage>,
     both_ways::<words::Ask>,
     both_ways::<words::Defined>,
     both_ways::<words::History>,

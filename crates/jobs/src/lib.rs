@@ -12,6 +12,7 @@ pub mod queues;
 mod rate;
 #[cfg(feature = "engine")]
 mod recurrence;
+pub mod usage;
 pub mod words;
 
 #[cfg(feature = "engine")]

@@ -70,6 +70,8 @@ operations! {
     Ask::Schedules(_) => "schedules", ANY, AGAIN, None;
     Ask::AllSchedules(_) => "all_schedules", ANY, AGAIN, None;
     Ask::History {} => "history", ANY, AGAIN, None;
+    // This needs the permission to operate.
+    Ask::Usage(_) => "usage", ANY, AGAIN, None;
     Ask::Jobs(_) => "jobs", ANY, AGAIN, None;
     Ask::Summary {} => "summary", ANY, AGAIN, None;
     Ask::Begin(_) => "begin", TAKE, AGAIN, None;

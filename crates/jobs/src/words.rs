@@ -71,6 +71,9 @@ pub enum Ask {
     /// Lets a leased job run again later, without using an attempt. Reply: false if its lease has
     /// ended.
     Postpone(Postpone),
+    /// Shows what uses memory and disk. The first request goes to [`FIRST_PARTITION`].
+    /// Reply: [`Usage`](crate::usage::Usage).
+    Usage(crate::usage::Start),
 }
 
 impl Ask {

@@ -2,6 +2,7 @@
 
 pub(crate) mod bits;
 pub(crate) mod figure;
+pub(crate) mod heap;
 pub mod ids;
 pub(crate) mod index;
 pub(crate) mod names;
@@ -14,5 +15,6 @@ pub(crate) mod slab;
 pub(crate) mod surplus;
 pub(crate) mod tally;
 pub(crate) mod timer_queue;
+pub(crate) mod tracker;
 pub mod varint;
 pub mod wheel;

@@ -13,6 +13,7 @@
 //! The modules form layers, which `ARCHITECTURE.md` in the repository shows.
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod clock;
 mod containers;
 pub mod history;

@@ -104,11 +104,21 @@ pub const PRODUCERS_MAX: usize = 1 << 16;
 pub const PRODUCER_BATCHES_MAX: usize = REQUESTS_IN_FLIGHT_MAX as usize;
 /// Bytes of empty segments that a shard keeps for reuse.
 pub const SEGMENT_POOL_BYTES_MAX: usize = 64 << 20;
-/// Bytes that a shard always keeps of each pool, since waking it for less is not worthwhile.
+/// Bytes that a shard keeps of each pool until it is idle.
 pub const POOL_KEPT_BYTES: usize = 4 << 20;
 /// Bytes of the buffers of resting stores that a shard keeps for stores that get work. One store
 /// keeps about a quarter of this.
 pub const SPARE_BUFFER_BYTES_MAX: usize = 4 << 20;
+/// Nanoseconds between two counts of what has changed.
+pub const COUNT_NS: u64 = 10_000_000;
+/// Objects of one table that a call counts. Most of them are not in the cache.
+pub const COUNTED_PER_CALL_MAX: usize = 128;
+/// Nanoseconds for which counting pauses after each object, so that it takes little of a shard.
+pub const COUNT_PAUSE_NS: u64 = 20_000;
+/// Nanoseconds after which unused capacity of tables is given back, and while memory is scarce.
+pub const TIDY_NS: u64 = 10_000_000_000;
+/// See [`TIDY_NS`].
+pub const TIGHT_TIDY_NS: u64 = 100_000_000;
 /// Nanoseconds between two checks for unused memory in pools.
 pub const POOL_LOOK_NS: u64 = 1_000_000_000;
 /// Bytes of pooled memory that one call returns to the system, which takes 30 to 50 us.

@@ -31,6 +31,7 @@ pub(crate) mod ready;
 pub(crate) mod records;
 pub(crate) mod segment;
 pub(crate) mod segments;
+pub(crate) mod share;
 pub(crate) mod timers;
 
 use ringway_protocol::Records;
@@ -42,6 +43,7 @@ use self::piece::{Alike, FreeRun, Piece};
 use self::segment::{Place, Segment};
 use self::segments::{Segments, Spot, segment_bytes};
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::containers::slab::{List, NIL};
 
 /// A log with its segments and cursors.
@@ -645,3 +647,5 @@ impl Log {
         self.release_dead_tail(segments);
     }
 }
+
+heap!(Log: cursors, kept);

@@ -7,4 +7,3 @@ pub(crate) mod record;
 pub(crate) mod repartition;
 pub(crate) mod salvage;
 pub(crate) mod series;
-mod size;

@@ -1,5 +1,6 @@
 //! The state of queues, groups, leases and waiting requests. Nothing here knows the store.
 
+pub(crate) mod account;
 pub(crate) mod caller;
 pub(crate) mod catalog;
 pub(crate) mod control;

@@ -12,6 +12,7 @@ use crate::log::events::Sleepers;
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 use crate::log::timers::Timer;
+use crate::state::account::Books;
 use crate::state::caller::Callers;
 use crate::state::catalog::Catalog;
 use crate::state::control::Controlled;
@@ -72,6 +73,7 @@ pub struct Store {
     pub(crate) sessions: Sessions,
     pub(crate) uses: Uses,
     pub(crate) schedule: Schedule,
+    pub(crate) books: Books,
     /// While memory is short, the bytes that the jobs of each queue may have.
     pub(crate) shortage: Option<usize>,
     /// Working memory for puts. `None` before the first use, and while a put uses it.
@@ -127,6 +129,7 @@ impl Store {
             sessions: Sessions::default(),
             uses: Uses::default(),
             schedule: Schedule::new(),
+            books: Books::default(),
             shortage: None,
             scratch: None,
             random: Random::new(seed),

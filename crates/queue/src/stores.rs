@@ -15,10 +15,13 @@
 //! that, every stage of a whole turn visits it. A resting store cannot change, so its deadline and
 //! its number of messages are cached. It gets the time of the turn when it becomes active.
 
+mod accounting;
 pub(crate) mod shared;
 
 use ringway_protocol::{QueueId, Rejection};
 
+use self::accounting::Accounting;
+pub use self::accounting::Scarce;
 use self::shared::{Shared, SpareBuffers};
 use crate::clock::Now;
 use crate::limits::FREED_PIECES_MAX;
@@ -58,6 +61,7 @@ pub struct Stores {
     state_bytes: Vec<u64>,
     shared: Shared,
     spare_buffers: SpareBuffers,
+    accounting: Accounting,
     /// Pieces of memory that have gone to the allocator: see [`Stores::has_freed_much`].
     freed: u32,
     /// The time of this turn.
@@ -107,6 +111,7 @@ impl Stores {
             stores,
             shared,
             spare_buffers: SpareBuffers::default(),
+            accounting: Accounting::default(),
             freed: 0,
             now: Now::default(),
             answering: (0, 0),
@@ -448,7 +453,7 @@ impl Stores {
     /// that are not resting.
     pub fn largest_state_bytes(&mut self) -> u64 {
         for place in self.active.iter().copied() {
-            self.state_bytes[place] = self.stores[place].state_bytes();
+            self.state_bytes[place] = self.stores[place].memory_bytes();
         }
         self.state_bytes.iter().copied().max().unwrap_or(0)
     }

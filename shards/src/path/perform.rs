@@ -12,12 +12,13 @@ mod prepare;
 mod receives;
 mod series;
 mod settings;
+mod usage;
 mod waitlists;
 mod workflows;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ringway_protocol::limits::{
     ATTRIBUTES_BYTES_MAX, CREDIT_BYTES_MAX, FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX,
@@ -37,14 +38,15 @@ use super::operations::among::write_demand;
 use super::operations::is_operation;
 use super::operations::spread::Spreads;
 use super::reply as write;
-use crate::limits::{LARGE_QUEUE_DIVISOR, TAKE_BYTES_DEFAULT};
+use crate::limits::TAKE_BYTES_DEFAULT;
 use crate::origin::{Interface, Origin};
 use crate::queue::cache::{COLD, Cache, Want};
 use crate::queue::history::History;
 use crate::queue::stores::Stores;
 use crate::queue::{Admission, Answer, Asked, Sleep, Stored, Taken};
-use crate::shedding::Shed;
+use crate::shedding::{Budget, Shed};
 use crate::stats::ShardStats;
+use crate::storage::archive::Archive;
 use crate::storage::archive::Shortage;
 use crate::tracing::Traces;
 use crate::users::Gate;
@@ -69,10 +71,6 @@ pub const TOO_MUCH: Rejection = Rejection::new(
 );
 const NO_NEW_QUEUE: Rejection =
     Rejection::new(Code::Overloaded, "the server is short of memory and makes no new queues");
-const TOO_LARGE_BY_NOW: Rejection = Rejection::new(
-    Code::Overloaded,
-    "the server is short of memory, and this queue is one of those that use most of it",
-);
 const LAST_ROOM: Rejection = Rejection::new(
     Code::ResourceExhausted,
     "the disk of the server is full, and its last room is for consumers: consume, purge or delete \
@@ -117,6 +115,11 @@ pub struct Performer {
     pub shed: Shed,
     /// The memory budget of the plane in bytes.
     pub budget_bytes: u64,
+    /// Whether the queues that deduplicate are refused, because they have most of the memory.
+    pub(crate) sheds_dedup: bool,
+    /// The budget and the files of the host, for the report of their usage.
+    pub(crate) budget: Option<Arc<Budget>>,
+    pub(crate) archives: Vec<Weak<Archive>>,
     /// Postings and questions for queues of other shards, which an operation passes on.
     pub forwards: Vec<Forward>,
     /// The reason for refusing further messages, if the disk is full or too slow.
@@ -216,6 +219,9 @@ impl Performer {
             lifts_limits: true,
             draining: false,
             shed: Shed::Nothing,
+            sheds_dedup: false,
+            budget: None,
+            archives: Vec::new(),
             budget_bytes: u64::MAX,
             forwards: Vec::new(),
             not_stored: None,
@@ -791,12 +797,7 @@ impl Performer {
         {
             return Err(why);
         }
-        if self.shed == Shed::Growth
-            && self.stores.get(queue).held_bytes(queue)? >= self.budget_bytes / LARGE_QUEUE_DIVISOR
-        {
-            return Err(self.count_shed(TOO_LARGE_BY_NOW));
-        }
-        Ok(())
+        if self.shed == Shed::Growth || self.sheds_dedup { self.may_grow(queue) } else { Ok(()) }
     }
 
     /// Refuses a put while the server is draining or short of memory. This check is for puts whose

@@ -1,8 +1,10 @@
 //! What a shard does only for simulations: it names its states, and checks its invariants.
 
 use super::Shard;
+use crate::queue::Store;
 use crate::queue::trials::{self, State};
 use crate::shedding::Shed;
+use crate::storage::checkpoint::Checkpoint;
 use crate::world::World;
 
 impl<W: World> Shard<W> {
@@ -18,6 +20,32 @@ impl<W: World> Shard<W> {
     /// Panics unless the invariants of its queues hold between two turns. Visits all segments.
     pub fn check_invariants(&self) {
         self.performer.stores.iter().for_each(|store| store.check_invariants());
+    }
+
+    /// Panics unless the accounts fit a checkpoint that was just written. Returns false if the shard
+    /// has later changes, so that nothing can be compared.
+    pub fn check_checkpoint(&mut self, checkpoint: &Checkpoint) -> bool {
+        let (is_writing, stores) = (self.waits_for_disk(), &mut self.performer.stores);
+        if is_writing || stores.journal().committed() != stores.journal().appended() {
+            return false;
+        }
+        for partition in stores.partitions().of_shard(self.config.shard) {
+            let mut bytes = 0;
+            let read = checkpoint.restore(partition as u16, |changes| {
+                bytes += changes.len() as u64;
+                Ok(())
+            });
+            read.expect("the checkpoint is intact");
+            stores.at(partition).check_checkpoint(bytes);
+        }
+        true
+    }
+
+    /// Ends the shard, and panics unless its accounts fit the bytes that `weigh` finds freed.
+    pub fn check_memory(mut self, weigh: fn(&mut dyn FnMut()) -> u64) {
+        for store in self.performer.stores.iter_mut() {
+            std::mem::replace(store, Store::new(self.config.of_stores())).check_memory(weigh);
+        }
     }
 
     /// Panics unless the archive can find each payload that is only on the disk. This does not hold

@@ -73,6 +73,7 @@ impl<W: World> Shard<W> {
     pub fn next_deadline(&self) -> Option<u64> {
         let deadlines = [
             self.performer.stores.next_deadline(),
+            self.performer.stores.accounts_deadline(),
             self.timers.next_deadline(),
             self.executor.next_deadline(),
             self.listeners.retry_at(),

@@ -4,10 +4,12 @@ use ringway_protocol::{Code, Rejection};
 
 use super::Shard;
 use crate::limits::{
-    MEMORY_LOOK_NS, RESERVE_LOOK_NS, RETRIES_PERCENT, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
-    UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
+    MEMORY_LOOK_NS, RELEASED_BYTES_MIN, RESERVE_LOOK_NS, RETRIES_PERCENT, SCARCE_PERCENT,
+    SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES, UNFINISHED_BYTES_MIN,
+    UNFINISHED_PERCENT,
 };
 use crate::queue::RetryRoom;
+use crate::queue::stores::Scarce;
 use crate::shedding::Shed;
 use crate::storage::log::Log;
 use crate::world::World;
@@ -16,6 +18,15 @@ const UNFINISHED: Rejection = Rejection::new(
     Code::Overloaded,
     "the server is short of memory and cannot wait for the rest of a long request",
 );
+
+/// What a shard remembers between two counts.
+#[derive(Debug, Default)]
+pub(super) struct Counted {
+    /// Its part of the plane's memory for deduplication.
+    dedup_bytes: u64,
+    /// The lowest memory of the process since the idle shard has released free memory.
+    lowest_bytes: Option<u64>,
+}
 
 impl<W: World> Shard<W> {
     /// Checks the memory usage regularly, and applies the current step of load shedding.
@@ -61,6 +72,36 @@ impl<W: World> Shard<W> {
         }
         if now_ns >= self.admit_takes_ns {
             self.admit_takes();
+        }
+    }
+
+    /// Counts what the last turns have changed, and gives back spare memory.
+    #[inline]
+    pub(super) fn keep_accounts(&mut self) {
+        if self.performer.stores.are_accounts_due() {
+            self.count_and_tidy();
+        }
+    }
+
+    #[cold]
+    fn count_and_tidy(&mut self) {
+        let (disk, Self { config, performer, counted, .. }) = (self.is_disk_full(), &mut *self);
+        let (used, percent) = (config.budget.used(), config.budget.bytes() / 100);
+        let is_idle = performer
+            .stores
+            .keep_accounts(Scarce { memory: used > SCARCE_PERCENT * percent, disk });
+        // Deduplication can be neither forgotten nor consumed, so it is refused before all else.
+        let dedup =
+            config.budget.count_dedup(&mut counted.dedup_bytes, performer.stores.dedup_bytes());
+        performer.sheds_dedup = used > SHED_DEDUP_PERCENT * percent && dedup > used / 2;
+        let lowest = counted.lowest_bytes.insert(counted.lowest_bytes.unwrap_or(used).min(used));
+        if is_idle {
+            let has_grown = used > *lowest + RELEASED_BYTES_MIN;
+            self.release_buffers();
+            if has_grown {
+                self.counted.lowest_bytes = None;
+                self.world.release_free_memory();
+            }
         }
     }
 

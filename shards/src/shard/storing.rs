@@ -218,6 +218,7 @@ impl<W: World> Shard<W> {
             }
             let store = self.performer.stores.at(partition.into());
             store.apply(&changes).expect("the leader has made these changes to the same state");
+            store.follow_accounts();
             archive.iter().for_each(|archive| archive.note_state(partition.into(), store));
         }
         self.restored(created_ms)
@@ -290,6 +291,8 @@ impl<W: World> Shard<W> {
                 archive
             }
         };
+        let groups = self.proposer.iter().flat_map(|it| it.archives()).map(|(_, it)| it);
+        self.performer.archives = groups.chain([&archive]).map(Arc::downgrade).collect();
         let loader = self.loader.insert(Box::new(Loader::new(archive, &mut self.performer.stores)));
         let partitions = self.performer.stores.partitions();
         self.proposer.iter().for_each(|it| loader.add_groups(it.archives(), partitions));

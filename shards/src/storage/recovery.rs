@@ -74,6 +74,7 @@ pub fn recover(
         log.note_read(end);
         progress.note_read(log.length());
     }
+    stores.iter_mut().for_each(|store| store.count_all());
     own.iter().for_each(|it| archive.note_state((*it).into(), stores.get_at((*it).into())));
     Ok(own.into_iter().map(|partition| (partition, reader.last(partition))).collect())
 }

@@ -10,6 +10,7 @@ mod pools;
 mod restarts;
 mod schedules;
 mod settings;
+mod usage;
 mod users;
 mod waits;
 

@@ -54,6 +54,7 @@ fn requests_and_pools_obey_permissions() {
     assert_eq!([&producer, &worker].map(extend), [Code::Forbidden, Code::NoSuchLease].map(Some));
     let rest = [&producer, &worker, &stranger];
     assert_eq!(rest.map(allowed), ["show cancel retry run", "show watch", ""]);
+    assert_eq!(code(admin.usage()), Some(Code::Forbidden), "it needs the permission to operate");
     let seen = |client: &Client| client.all_schedules(None).expect("a list").pop();
     let payloads = rest.map(|client| seen(client).map(|it| it.rule.payload));
     assert_eq!(payloads, [None, Some(secret.payload), None]);

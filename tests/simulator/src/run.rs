@@ -335,6 +335,7 @@ fn conclude(
     scheduler.tally_shards();
     let totals = scheduler.totals();
     scheduler.note_stalls();
+    scheduler.shards.end_shards();
     let mut violations = std::mem::take(&mut scheduler.checker).finish();
     violations.retain(|violation| whole || violation.verdict != Verdict::Lost);
     sentences.extend(violations.iter().map(ToString::to_string));

@@ -7,7 +7,7 @@ mod data;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ringway_checker::Event;
 use ringway_checker::clients::{ClientSide, relay};
@@ -36,6 +36,11 @@ const QUEUES_LISTED: u32 = 64;
 
 /// The room of so many log files may stay in use, beside the two of each shard.
 const FILES_KEPT: u64 = 8;
+
+/// Returns the bytes that a call frees.
+pub type Weigh = fn(&mut dyn FnMut()) -> u64;
+/// Set by a program whose allocator counts.
+pub static WEIGH: OnceLock<Weigh> = OnceLock::new();
 
 /// Every shard of a plane, connected by the real rings.
 pub struct ShardsUnderTest {
@@ -69,12 +74,21 @@ impl ShardsUnderTest {
     /// Ends all shards at once, and starts them again with what they have stored. Without power,
     /// the host has failed too.
     pub fn restart(&mut self, has_power: bool) {
-        self.shards.clear();
+        self.end_shards();
         let canary = self.network.borrow().canary();
         if let (Some(canary), Storage::Data(data)) = (canary, &self.storage) {
             canary.tamper_with_files(data.path(), has_power);
         }
         self.start();
+    }
+
+    /// Drops the shards, and compares their accounts with the memory that this frees.
+    pub fn end_shards(&mut self) {
+        let weigh = WEIGH.get().filter(|_| self.is_checked);
+        self.shards
+            .drain(..)
+            .zip(weigh.iter().cycle())
+            .for_each(|(it, weigh)| it.check_memory(**weigh));
     }
 
     /// How many messages of each group have gone without being taken.
@@ -227,7 +241,15 @@ impl ShardsUnderTest {
     /// true if the power has failed in the middle of that.
     pub fn tend_files(&mut self) -> bool {
         let Storage::Data(data) = &mut self.storage else { return false };
-        data.tend(&self.network)
+        let before = Arc::downgrade(&data.archive().checkpoint());
+        let has_failed = data.tend(&self.network);
+        let checkpoint = data.archive().checkpoint();
+        if self.is_checked && !has_failed && before.as_ptr() != Arc::as_ptr(&checkpoint) {
+            let compared =
+                self.shards.iter_mut().map(|it| u64::from(it.check_checkpoint(&checkpoint))).sum();
+            self.network.borrow_mut().count_many("accounts compared with checkpoints", compared);
+        }
+        has_failed
     }
 
     /// Lets a shard do one turn; says whether it did anything.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ringway_jobs::operations::Operation;
+use ringway_jobs::usage::{Start, Usage};
 use ringway_jobs::words::{
     Ask, FIRST_PARTITION, List, Page, Summary, Wait, WaitWatch, from_json, to_json,
 };
@@ -170,6 +171,20 @@ client_methods! {
     /// order of their names and queues.
     fn all_schedules(&self, name: Option<&str>) -> Result<Vec<Schedule>, Error> {
         self.list_schedules(None, name).await
+    }
+
+    /// Returns what uses the server's memory and disk. Needs the permission to operate.
+    fn usage(&self) -> Result<Usage, Error> {
+        let (mut usage, mut next) = (Usage::default(), Some((FIRST_PARTITION, 0)));
+        while let Some((partition, position)) = next {
+            let ask = Ask::Usage(Start { position });
+            usage.add_page(self.send_control(self.deadline(), QueueId(partition), &ask).await?);
+            if usage.next.is_some() && usage.next <= next {
+                return Err(Error::Protocol("the pages of a listing do not end"));
+            }
+            next = usage.next;
+        }
+        Ok(usage)
     }
 }
 

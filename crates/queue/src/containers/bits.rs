@@ -67,6 +67,17 @@ fn ones(count: usize) -> u64 {
     if count == 64 { u64::MAX } else { (1 << count) - 1 }
 }
 
+/// Returns the number of runs of set bits among the first `count` bits of some words.
+pub fn runs(count: u32, word: impl Fn(usize) -> u64) -> u32 {
+    let (mut runs, mut before) = (0, 0);
+    for at in 0..count.div_ceil(64) as usize {
+        let word = word(at) & ones((count as usize - 64 * at).min(64));
+        runs += (word & !(word << 1 | before)).count_ones();
+        before = word >> 63;
+    }
+    runs
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

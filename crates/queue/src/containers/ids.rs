@@ -16,6 +16,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::containers::heap::heap;
+
 /// The first number if no other is configured. Lower numbers are never used.
 pub const FIRST_NUMBER: u64 = 1 << LOWER_BITS;
 /// Nanoseconds that correspond to one number. Numbers fit into their 56 bits until the year 2198.
@@ -135,6 +137,17 @@ impl Ids {
         }
     }
 
+    /// Halves the table while it is too large for so many objects, and no two places collide.
+    pub fn shrink_to(&mut self, objects: usize) {
+        while self.places.len() > (4 * objects.max(self.live)).max(PLACES_MIN) {
+            let (lower, upper) = self.places.split_at(self.places.len() / 2);
+            if lower.iter().zip(upper).any(|(one, other)| *one != 0 && *other != 0) {
+                return;
+            }
+            self.places = lower.iter().zip(upper).map(|(one, other)| one | other).collect();
+        }
+    }
+
     /// Returns the slot of the object with this id. The id of an object that is gone may lead to
     /// the slot of another one, so the caller must compare the id that is stored with the object.
     #[inline(always)]
@@ -166,6 +179,8 @@ impl Ids {
         self.live -= 1;
     }
 }
+
+heap!(Ids: places, strays);
 
 #[cfg(test)]
 mod tests {

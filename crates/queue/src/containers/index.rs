@@ -11,6 +11,8 @@
 use ringway_memory::pages::prefer_huge_for;
 use ringway_memory::prefetch;
 
+use crate::containers::heap::heap;
+
 /// The entries of a bucket, and how many of them are used on average before the table grows.
 const ENTRIES: usize = 7;
 const LOAD_MAX: usize = 4;
@@ -233,6 +235,9 @@ fn marked(bytes: u64) -> impl Iterator<Item = usize> {
         Some(first as usize / 8)
     })
 }
+
+heap!(Index: table, previous);
+heap!(Table: buckets);
 
 #[cfg(test)]
 mod tests {

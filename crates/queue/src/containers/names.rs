@@ -7,6 +7,7 @@ use ringway_memory::prefetch;
 
 use super::index::Index;
 use super::slab::Slab;
+use crate::containers::heap::heap;
 
 /// The slot for messages without a name.
 pub(crate) const NO_NAME: u32 = 0;
@@ -118,6 +119,8 @@ impl Names {
         }
     }
 }
+
+heap!(Names: index, hashes);
 
 #[cfg(test)]
 mod tests {

@@ -10,6 +10,7 @@ use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use super::pages::Table;
+use crate::containers::heap::tree_bytes;
 
 /// The rows of a block. The first and the last block may have fewer than the minimum.
 const ROWS_MIN: usize = 48;
@@ -264,12 +265,6 @@ impl<T: Row<N>, const N: usize> Table for Packed<T, N> {
         }
         true
     }
-}
-
-/// Returns the most bytes that a B-tree with so many entries holds. A node has room for eleven, and
-/// each but the root has at least five.
-pub(crate) fn tree_bytes<T>(entries: usize) -> usize {
-    entries.div_ceil(5) * (11 * size_of::<T>() + 48)
 }
 
 /// Neighbouring rows.

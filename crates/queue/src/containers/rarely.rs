@@ -3,6 +3,8 @@
 
 use std::ops::{Deref, DerefMut};
 
+use crate::containers::heap::Heap;
+
 /// A type with a constant that equals its default value. The constant is read until the first
 /// write.
 pub(crate) trait Nothing: Default + 'static {
@@ -50,5 +52,11 @@ impl<T: Nothing> DerefMut for Rarely<T> {
     #[inline]
     fn deref_mut(&mut self) -> &mut T {
         self.0.get_or_insert_default()
+    }
+}
+
+impl<T: Heap> Heap for Rarely<T> {
+    fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes()
     }
 }

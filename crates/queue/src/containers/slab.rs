@@ -5,8 +5,18 @@
 
 use std::ops::{Index, IndexMut};
 
+use crate::containers::heap::Heap;
+
 /// Means "no slot" in a link.
 pub const NIL: u32 = u32::MAX;
+
+/// Unused slots that a table keeps while it is needed at all.
+const SPARE_SLOTS: usize = 256;
+
+/// Returns true if a table with so many slots should give memory back.
+pub(crate) fn is_spare(slots: usize, needed: usize) -> bool {
+    slots > if needed == 0 { 1 } else { SPARE_SLOTS + 4 * needed }
+}
 
 /// Objects of one kind. A free slot keeps its last object, so that the object's memory can be
 /// reused and a stale reference can still be compared with its id.
@@ -67,6 +77,25 @@ impl<T> Slab<T> {
         self.free.push(slot);
     }
 
+    /// Returns true if most slots are unused, although so many more may be needed soon.
+    pub fn is_sparse(&self, more: usize) -> bool {
+        is_spare(self.slots.len(), self.len() + more)
+    }
+
+    /// Drops free slots at the end as long as `may_go` allows it. The lowest of the remaining ones
+    /// are used first, so that the end becomes free in time.
+    pub fn shrink(&mut self, mut may_go: impl FnMut(&mut T) -> bool) {
+        self.free.sort_unstable();
+        while self.free.last().is_some_and(|last| *last as usize + 1 == self.slots.len())
+            && self.slots.pop_if(&mut may_go).is_some()
+        {
+            self.free.pop();
+        }
+        self.free.reverse();
+        self.slots.shrink_to_fit();
+        self.free.shrink_to(self.slots.len());
+    }
+
     /// Returns the object in a slot, or `None` for [`NIL`].
     #[inline]
     pub fn get(&self, slot: u32) -> Option<&T> {
@@ -120,9 +149,10 @@ impl<T> IndexMut<u32> for Slab<T> {
     }
 }
 
-/// Lets a type with a slab in its field `slots` be indexed like the slab.
+/// Lets a type with a slab in its field `slots` be indexed like the slab. If it names a
+/// [`Tracker`](super::tracker::Tracker), that learns of each change.
 macro_rules! index_by_slot {
-    ($owner:ty, $object:ty) => {
+    ($owner:ty, $object:ty $(, $tracker:ident)?) => {
         impl std::ops::Index<u32> for $owner {
             type Output = $object;
 
@@ -135,6 +165,7 @@ macro_rules! index_by_slot {
         impl std::ops::IndexMut<u32> for $owner {
             #[inline]
             fn index_mut(&mut self, slot: u32) -> &mut $object {
+                $(self.$tracker.note(&mut self.slots[slot].is_changed, slot);)?
                 &mut self.slots[slot]
             }
         }
@@ -256,6 +287,12 @@ pub fn bypass<T>(slots: &mut Slab<T>, slot: u32, links: impl Fn(&mut T) -> &mut 
         links(&mut slots[next]).previous = previous;
     }
     Links { previous, next }
+}
+
+impl<T> Heap for Slab<T> {
+    fn heap_bytes(&self) -> usize {
+        self.slots.heap_bytes() + self.free.heap_bytes()
+    }
 }
 
 #[cfg(test)]

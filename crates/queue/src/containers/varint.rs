@@ -52,6 +52,12 @@ pub(crate) fn read_lengths(bytes: &mut &[u8]) -> Option<(u32, u32)> {
     Some((count.try_into().ok()?, (word >> 1).try_into().ok()?))
 }
 
+/// Returns the bytes that [`write()`] appends.
+#[inline]
+pub(crate) fn bytes_of(number: u64) -> u32 {
+    (number | 1).ilog2() / 7 + 1
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

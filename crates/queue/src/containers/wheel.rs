@@ -8,6 +8,9 @@
 //! Timers of one tick fire in the order in which they were armed. Lists are indices into one
 //! growing array, so there is no unsafe code.
 
+use crate::containers::heap::Heap;
+use crate::containers::slab::is_spare;
+
 /// A tick is 2^20 nanoseconds, about 1.05 ms, so that conversion is a shift instead of a division.
 const TICK_SHIFT: u32 = 20;
 /// Nanoseconds of a tick, by which a timer can fire late.
@@ -113,6 +116,21 @@ impl<T: Copy> Wheel<T> {
         self.earliest.resize(LEVELS * SLOTS, 0);
         self.timers.push(Timer { tick: 0, previous: NIL, next: NIL, list: FREE, item });
         (self.timers.len() - 1) as u32
+    }
+
+    /// Frees unused timers at the end if most are unused. The lowest ones are then used first.
+    pub(crate) fn shrink(&mut self, more: usize) {
+        if !is_spare(self.timers.len(), self.armed + more) {
+            return;
+        }
+        while self.timers.pop_if(|timer| timer.list == FREE).is_some() {}
+        self.timers.shrink_to_fit();
+        self.free = NIL;
+        for (index, timer) in self.timers.iter_mut().enumerate().rev() {
+            if timer.list == FREE {
+                timer.next = std::mem::replace(&mut self.free, index as u32);
+            }
+        }
     }
 
     /// Returns the time at which an armed timer fires: its deadline, or up to a tick later.
@@ -268,6 +286,12 @@ impl<T: Copy> Wheel<T> {
         self.free = index;
         self.armed -= 1;
         timer.item
+    }
+}
+
+impl<T> Heap for Wheel<T> {
+    fn heap_bytes(&self) -> usize {
+        self.timers.heap_bytes() + self.firsts.heap_bytes() + self.earliest.heap_bytes()
     }
 }
 

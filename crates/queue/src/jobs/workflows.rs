@@ -59,8 +59,8 @@ impl Store {
     /// Lets an instance announce the events of a wait. Returns false if it does not run.
     pub(crate) fn await_instance(&mut self, queue: QueueId, wait: &Wait) -> bool {
         let slot = queue.slot() as u32;
+        let entry = self.workflows.lend(&mut self.catalog, slot);
         let name = self.catalog.at(slot).name.as_str().strip_suffix(SUFFIX).unwrap_or_default();
-        let entry = self.workflows.all.get_mut(&slot);
         entry.is_some_and(|it| it.workflow.await_instance(name, &wait.id, wait.known.is_some()))
     }
 
@@ -93,6 +93,7 @@ impl Store {
         let run = Workflow::read_by(ask).and_then(|id| self.record_of_instance(queue, id));
         let record = run.and_then(|run| self.segments.cached_record(run));
         let is_new = !self.workflows.all.contains_key(&slot);
+        // `watch_workflow` notes the change for the accounts.
         let entry = self.workflows.all.entry(slot).or_default();
         entry.is_resumed |= is_new;
         entry.workflow.record = record.filter(|record| !record.is_empty());
@@ -117,7 +118,7 @@ impl Store {
     /// nothing if the workflow has one already.
     pub fn await_results(&mut self, queue: QueueId, origin: Origin) -> Result<(), Rejection> {
         let slot = queue.slot() as u32;
-        let Some(entry) = self.workflows.all.get_mut(&slot) else { return Ok(()) };
+        let Some(entry) = self.workflows.lend(&mut self.catalog, slot) else { return Ok(()) };
         if entry.awaits_results {
             return Ok(());
         }
@@ -142,7 +143,7 @@ impl Store {
 
     /// Notes that the waiting take of a workflow was answered.
     pub fn note_answered(&mut self, queue: QueueId) {
-        if let Some(entry) = self.workflows.all.get_mut(&(queue.slot() as u32)) {
+        if let Some(entry) = self.workflows.lend(&mut self.catalog, queue.slot() as u32) {
             entry.awaits_results = false;
         }
     }
@@ -155,7 +156,7 @@ impl Store {
         now: Now,
     ) {
         let slot = queue.slot() as u32;
-        if let Some(entry) = self.workflows.all.get_mut(&slot) {
+        if let Some(entry) = self.workflows.lend(&mut self.catalog, slot) {
             entry.act(queue, &mut self.segments, |workflow, changed| {
                 workflow.arrive(record, sequence, clocks(now), changed);
             });
@@ -240,7 +241,7 @@ impl Store {
     pub fn next_woken_workflow(&mut self) -> Option<QueueId> {
         loop {
             let slot = self.workflows.woken.pop()?;
-            if let Some(entry) = self.workflows.all.get_mut(&slot) {
+            if let Some(entry) = self.workflows.lend(&mut self.catalog, slot) {
                 entry.is_woken = false;
                 return Some(self.catalog.at(slot).id);
             }
@@ -249,7 +250,7 @@ impl Store {
 
     /// Handles the timer of a workflow.
     pub(crate) fn wake_workflow(&mut self, slot: u32) {
-        let Some(entry) = self.workflows.all.get_mut(&slot) else { return };
+        let Some(entry) = self.workflows.lend(&mut self.catalog, slot) else { return };
         (entry.timer, entry.is_due) = (None, true);
         if !std::mem::replace(&mut entry.is_woken, true) {
             self.workflows.woken.push(slot);
@@ -263,7 +264,7 @@ impl Store {
     /// message. So timeouts and lost messages are detected only when that queue is empty.
     pub fn tend_workflow(&mut self, queue: QueueId, now: Now) -> Vec<Inquiry> {
         let (slot, is_stopped) = (queue.slot() as u32, self.is_stopped(queue));
-        let Some(entry) = self.workflows.all.get_mut(&slot) else { return Vec::new() };
+        let Some(entry) = self.workflows.lend(&mut self.catalog, slot) else { return Vec::new() };
         let flow = self.catalog.at(slot);
         let is_behind = is_stopped || flow.groups.get(0).is_some() && flow.logs.ready(0) > 0;
         entry.rests_until_ms = now.ms() + if is_stopped { PAUSED_MS } else { is_behind.into() };
@@ -294,7 +295,9 @@ impl Store {
     /// more, the workflow is woken again.
     pub fn due_steps(&mut self, queue: QueueId, now: Now) -> (Vec<Inquiry>, Vec<Send>) {
         let slot = queue.slot() as u32;
-        let Some(entry) = self.workflows.all.get_mut(&slot) else { return Default::default() };
+        let Some(entry) = self.workflows.lend(&mut self.catalog, slot) else {
+            return Default::default();
+        };
         let (flow, is_resumed) = (self.catalog.at(slot).name.as_str(), entry.is_resumed);
         let due = entry.act(queue, &mut self.segments, |workflow, changed| {
             let sends = is_resumed.then(|| workflow.take_due(flow, clocks(now), changed));
@@ -327,7 +330,7 @@ impl Store {
         now: Now,
     ) {
         let (slot, exists) = (queue.slot() as u32, self.has_workflow(queue));
-        if let Some(entry) = self.workflows.all.get_mut(&slot).filter(|_| exists) {
+        if let Some(entry) = self.workflows.lend(&mut self.catalog, slot).filter(|_| exists) {
             entry.findings.extend(findings);
             self.watch_workflow(slot, now);
         }
@@ -360,7 +363,8 @@ impl Store {
         act: impl FnOnce(&mut Workflow, &mut dyn FnMut(Part<'_>)) -> R,
     ) -> Option<R> {
         let slot = self.catalog.get(queue).ok().map(|_| queue.slot() as u32)?;
-        let outcome = self.workflows.all.get_mut(&slot)?.act(queue, &mut self.segments, act);
+        let outcome =
+            self.workflows.lend(&mut self.catalog, slot)?.act(queue, &mut self.segments, act);
         self.watch_workflow(slot, now);
         Some(outcome)
     }
@@ -368,7 +372,8 @@ impl Store {
     /// Wakes a workflow now if it has work, and arms its timer for the next deadline of an
     /// instance.
     fn watch_workflow(&mut self, slot: u32, now: Now) {
-        self.note_held(self.catalog.at(slot).id);
+        let queue = self.catalog.at_mut(slot).id;
+        self.note_held(queue);
         let Some(entry) = self.workflows.all.get_mut(&slot) else { return };
         let workflow = &entry.workflow;
         let has_work = entry.is_resumed && workflow.has_due()
@@ -403,7 +408,7 @@ impl Store {
         {
             applied.push((slot, id.to_owned()));
         }
-        self.workflows.all.entry(slot).or_default().workflow.apply(part)
+        self.workflows.lend_or_add(&mut self.catalog, slot).workflow.apply(part)
     }
 
     /// Makes the workflows usable after their changes were applied.
@@ -411,7 +416,7 @@ impl Store {
         self.workflows.applied = Vec::new();
         let slots: Vec<u32> = self.workflows.all.keys().copied().collect();
         for slot in slots {
-            if let Some(entry) = self.workflows.all.get_mut(&slot)
+            if let Some(entry) = self.workflows.lend(&mut self.catalog, slot)
                 && let Err(why) = entry.workflow.lead()
             {
                 let name = self.catalog.at(slot).name.as_str();
@@ -455,7 +460,7 @@ impl Store {
     /// Drops the payloads of an instance again, after the requests that wanted them.
     pub fn shed_instance(&mut self, queue: QueueId, id: &str) {
         let exists = self.has_workflow(queue);
-        let entry = self.workflows.all.get_mut(&(queue.slot() as u32));
+        let entry = self.workflows.lend(&mut self.catalog, queue.slot() as u32);
         entry.filter(|_| exists).into_iter().for_each(|entry| entry.workflow.shed(id));
     }
 
@@ -478,7 +483,9 @@ impl Store {
     /// Gives an instance the payloads that were read. `None` means that they are damaged.
     pub(crate) fn end_instance(&mut self, queue: QueueId, id: &str, load: Option<Load>) {
         let exists = self.has_workflow(queue);
-        if let Some(entry) = self.workflows.all.get_mut(&(queue.slot() as u32)).filter(|_| exists) {
+        if let Some(entry) =
+            self.workflows.lend(&mut self.catalog, queue.slot() as u32).filter(|_| exists)
+        {
             entry.workflow.load(id, load.as_ref().map(|load| load.memory.as_slice()));
         }
     }
@@ -487,8 +494,11 @@ impl Store {
     /// waits, because its remaining parts may be in the next part of a checkpoint.
     pub(crate) fn shed_applied(&mut self) {
         let complete = self.workflows.applied.len().saturating_sub(1);
-        for (slot, id) in self.workflows.applied.drain(..complete) {
-            self.workflows.all.get_mut(&slot).into_iter().for_each(|it| it.workflow.shed(&id));
+        for (slot, id) in Vec::from_iter(self.workflows.applied.drain(..complete)) {
+            self.workflows
+                .lend(&mut self.catalog, slot)
+                .into_iter()
+                .for_each(|it| it.workflow.shed(&id));
         }
     }
 

@@ -12,11 +12,14 @@ use ringway_protocol::{BlobId, Code, QueueId, Records, Rejection, Tags};
 use self::pool::Pool;
 use super::cache::{COLD, Cache, Cached, Key, Load, StoredRun, Want};
 use crate::clock::Now;
+use crate::containers::heap::{Heap, heap};
 use crate::containers::ids::Ids;
 use crate::containers::slab::{Slab, index_by_slot};
 use crate::containers::tally::{Tally, Total};
+use crate::containers::tracker::Tracker;
 use crate::containers::wheel::TimerId;
 use crate::limits::{BLOB_MS, BLOBS_MAX, MESSAGE_BYTES_MAX};
+use crate::log::share::{Bytes, Share};
 use crate::origin::UserId;
 
 /// Refuses a blob that does not exist, or that the user may not read.
@@ -53,6 +56,7 @@ pub(crate) struct Blobs {
     /// Maximum length of a new blob in bytes.
     pub bytes_max: u64,
     pub slots: Slab<Blob>,
+    pub tracker: Tracker<Share>,
     pub pool: Pool,
     pub uploads: Uploads,
     /// The cache of the shard, if blobs can be loaded from a data directory.
@@ -72,15 +76,41 @@ pub(crate) struct Naming {
 
 impl Blobs {
     pub fn new(shard: u8) -> Self {
-        let (slots, pool, uploads) = Default::default();
+        let (slots, tracker, pool, uploads) = Default::default();
         let (ids, bytes_max) = (Ids::new(shard), MESSAGE_BYTES_MAX);
-        Self { shard, ids, bytes_max, slots, pool, uploads, cache: None, keeps_outlines: false }
+        Self {
+            shard,
+            ids,
+            bytes_max,
+            slots,
+            tracker,
+            pool,
+            uploads,
+            cache: None,
+            keeps_outlines: false,
+        }
     }
 
     /// Counts pooled and abandoned bytes together with those of the other stores of a shard.
     pub fn join(&mut self, pool_bytes: &Total, abandoned_bytes: &Total) {
         self.pool.surplus.join(pool_bytes);
         self.uploads.abandoned_bytes.join(abandoned_bytes);
+    }
+
+    /// Frees unused slots if most are unused.
+    pub fn shrink_tables(&mut self) {
+        if !self.slots.is_sparse(self.tracker.take_peak()) {
+            return;
+        }
+        // A slot goes when it counts for nothing, so this takes two calls.
+        for slot in 0..self.slots.slots() as u32 {
+            if !self[slot].is_held && self[slot].pieces.capacity() > 0 {
+                self[slot].pieces = Vec::new();
+            }
+        }
+        self.slots.shrink(|blob| !blob.is_changed);
+        self.tracker.truncate(self.slots.slots());
+        self.ids.shrink_to(self.slots.slots());
     }
 
     /// Returns the slots of the blobs that each connection uploads.
@@ -95,6 +125,7 @@ impl Blobs {
         }
         let slot = self.slots.reuse(Blob::default);
         let blob = &mut self.slots[slot];
+        self.tracker.note(&mut blob.is_changed, slot);
         blob.id = BlobId(self.ids.make(slot));
         (blob.is_held, blob.is_cold) = (true, self.keeps_outlines);
         Ok(slot)
@@ -111,6 +142,7 @@ impl Blobs {
     /// Keeps the place of a blob on the disk until the blob is freed, whatever the log says.
     pub(crate) fn pin(&mut self, slot: u32) {
         let blob = &mut self.slots[slot];
+        self.tracker.note(&mut blob.is_changed, slot);
         if let Some(cache) = &self.cache
             && !std::mem::replace(&mut blob.outlives, true)
         {
@@ -160,6 +192,7 @@ impl Blobs {
 
     pub(crate) fn free_if_unused(&mut self, slot: u32) {
         let blob = &mut self.slots[slot];
+        self.tracker.note(&mut blob.is_changed, slot);
         if blob.names == 0 && blob.wait.is_none() {
             if let Some(cache) = &self.cache {
                 cache.count(&mut blob.cached_bytes, 0);
@@ -231,6 +264,7 @@ impl Blobs {
     /// Frees the memory of a blob if it is stored.
     pub fn evict(&mut self, slot: u32) {
         let blob = &mut self.slots[slot];
+        self.tracker.note(&mut blob.is_changed, slot);
         blob.is_listed = false;
         if blob.cached_bytes > 0 {
             blob.drop_pieces(&mut self.pool);
@@ -272,6 +306,7 @@ impl Blobs {
     pub fn end_load(&mut self, id: BlobId, offset: u64, memory: Option<SegmentMemory>) {
         let Ok(slot) = self.find(id) else { return };
         let blob = &mut self.slots[slot];
+        self.tracker.note(&mut blob.is_changed, slot);
         blob.drop_pieces(&mut self.pool);
         blob.is_damaged |= memory.is_none();
         blob.pieces.extend(memory.map(|memory| (offset, memory)));
@@ -289,7 +324,7 @@ impl Blobs {
     }
 }
 
-index_by_slot!(Blobs, Blob);
+index_by_slot!(Blobs, Blob, tracker);
 
 /// A blob, or a free slot.
 ///
@@ -331,6 +366,8 @@ pub struct Blob {
     /// candidates for eviction.
     cached_bytes: u64,
     is_listed: bool,
+    /// Whether the slot has to be counted again.
+    pub is_changed: bool,
 }
 
 /// The state of a blob that is kept for a limited time on behalf of a queue.
@@ -355,6 +392,20 @@ pub fn counted(length: u64) -> u64 {
 }
 
 impl Blob {
+    /// Returns the bytes for which the slot counts.
+    pub(crate) fn share(&self) -> Share {
+        // The changes `Time` and `OutlinedChunk`.
+        let chunks = 17 + 33 * self.length.div_ceil(WINDOW_BYTES);
+        let held = Bytes::new(self.queues.heap_bytes(), if self.is_in_memory { 0 } else { chunks });
+        Share {
+            queue: self.queues.last().copied().or(self.wait.map(|wait| wait.queue)),
+            tables: Bytes::new(self.pieces.heap_bytes(), 0)
+                + if self.is_held { held } else { Bytes::default() },
+            payload_bytes: self.pieces.iter().map(|(_, piece)| piece.heap_bytes() as u64).sum(),
+            runs: [0; 2],
+        }
+    }
+
     /// Returns how many bytes the blob has.
     #[inline]
     pub fn length(&self) -> u64 {
@@ -471,4 +522,12 @@ impl Uploads {
 /// Returns until when a blob is kept after a request for it, in nanoseconds.
 pub(crate) fn until_ns(now: Now) -> u64 {
     now.ns.saturating_add(BLOB_MS * 1_000_000)
+}
+
+heap!(Blobs: ids, slots, tracker, pool, uploads);
+
+impl Heap for Uploads {
+    fn heap_bytes(&self) -> usize {
+        self.by_connection.heap_bytes() + self.by_connection.len() * size_of::<[u32; 8]>()
+    }
 }

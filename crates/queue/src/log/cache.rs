@@ -304,6 +304,13 @@ impl Cache {
         [&self.bytes, &self.window_bytes].iter().for_each(|sum| sum.update(|sum| sum - bytes));
     }
 
+    /// Forgets the candidates of a partition whose slots are gone.
+    pub(crate) fn retain(&self, partition: u8, exists: impl Fn(Cached) -> bool) {
+        let mut order = self.order.borrow_mut();
+        order.retain(|(of, candidate)| *of != partition || exists(*candidate));
+        order.shrink_to_fit();
+    }
+
     /// Adds a candidate for eviction, unless it `is_listed`.
     pub(crate) fn list(&self, is_listed: &mut bool, candidate: (u8, Cached)) {
         if !std::mem::replace(is_listed, true) {

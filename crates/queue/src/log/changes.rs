@@ -27,6 +27,7 @@ use self::job::Job;
 use super::journal::{Journal, OWNERS_FORMAT};
 use super::piece::Piece;
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::containers::slab::NIL;
 
 pub(crate) const UNFIT: Rejection =
@@ -680,3 +681,6 @@ pub struct Stretch {
     /// The outcome, as a number of the protocol.
     pub what: u32,
 }
+
+heap!(Changes: recorded, keyed);
+heap!(Recorded: bytes, levels, reserved);

@@ -15,6 +15,7 @@ use super::Log;
 use super::logs::{Logs, SCHEDULED, priority_of};
 use super::segment::{Amount, Place, Segment};
 use super::segments::Segments;
+use crate::containers::heap::heap;
 use crate::containers::slab::NIL;
 
 /// Maximum number of segments that one call compacts.
@@ -238,3 +239,5 @@ impl Lingering {
         self.new.is_empty() && self.old.is_empty()
     }
 }
+
+heap!(Lingering: new, old);

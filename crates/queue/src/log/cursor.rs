@@ -15,6 +15,7 @@ use super::reading::{Next, Plan};
 use super::ready::{Ready, merged};
 use super::segment::Segment;
 use super::segments::Segments;
+use crate::containers::heap::heap;
 use crate::containers::rarely::{Nothing, Rarely};
 use crate::containers::slab::NIL;
 
@@ -649,6 +650,11 @@ impl Cursor {
 pub(crate) struct Skipped(Option<Box<VecDeque<(u64, u64)>>>);
 
 impl Skipped {
+    /// Returns the number of ranges.
+    pub fn ranges(&self) -> usize {
+        self.0.as_ref().map_or(0, |ranges| ranges.len())
+    }
+
     /// Adds a message that is newer than all others, and removes the ranges before `cursor`.
     fn add(&mut self, cursor: u64, sequence: u64) {
         let ranges = self.0.get_or_insert_default();
@@ -672,6 +678,12 @@ impl Skipped {
         }
     }
 }
+
+heap!(Cursors: first, more, taken; each more, taken);
+heap!(Taken: cursor);
+heap!(Skipped: 0);
+// Returned messages are another kind of the accounts.
+heap!(Cursor: skipped, returns);
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use ringway_protocol::{Kind, QueueId};
 
+use crate::containers::heap::heap;
 use crate::containers::wheel::TimerId;
 use crate::log::job_ends::{JobEnd, JobEnds};
 
@@ -103,3 +104,5 @@ impl Sleepers {
         (found.0 == queue).then_some(*slot)
     }
 }
+
+heap!(Sleepers: topics, by_topic, replies, job_ends);

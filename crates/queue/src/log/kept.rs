@@ -20,6 +20,7 @@ use super::piece::Piece;
 use super::segment::kept::Revival;
 use super::segment::{Amount, Segment};
 use super::segments::Segments;
+use crate::containers::heap::heap;
 use crate::containers::slab::NIL;
 
 impl Log {
@@ -164,3 +165,5 @@ impl Kept {
         self.done.insert(first_sequence, slot);
     }
 }
+
+heap!(Kept: done);

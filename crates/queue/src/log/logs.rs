@@ -8,6 +8,7 @@ use ringway_memory::prefetch_all;
 use super::Log;
 use super::cursor::{Cursor, Cursors};
 use super::segments::Segments;
+use crate::containers::heap::heap;
 
 /// The position of the log's number in a sequence.
 const PRIORITY_SHIFT: u32 = 60;
@@ -267,3 +268,5 @@ impl Logs {
         self.urgent_first().map(|priority| self.at(priority).ready(group)).sum()
     }
 }
+
+heap!(Logs: first, more);

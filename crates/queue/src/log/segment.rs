@@ -12,6 +12,7 @@ pub(crate) mod moves;
 pub(crate) mod named;
 pub(crate) mod outline;
 mod records;
+pub(crate) mod size;
 pub(crate) mod stamps;
 pub(crate) mod windows;
 
@@ -102,6 +103,9 @@ pub(crate) struct Segment {
     pub is_new: bool,
     /// Whether recorded changes have built this cold segment. Only trials ask for that.
     pub is_replayed: bool,
+    /// Whether the slot has to be counted again.
+    pub is_changed: bool,
+    rows: size::Rows,
 }
 
 impl Segment {
@@ -137,6 +141,8 @@ impl Segment {
             is_listed: false,
             is_new: false,
             is_replayed: false,
+            is_changed: false,
+            rows: size::Rows::default(),
         }
     }
 
@@ -184,13 +190,14 @@ impl Segment {
         self.keys.clear();
         self.named.clear();
         self.origins.clear();
+        self.rows = size::Rows::default();
     }
 
     /// Releases the memory. The allocator gets it after the last send that refers to it, unless
     /// the caller keeps it.
     pub fn strip(&mut self) -> Option<SegmentMemory> {
         assert!(self.live + self.kept == 0, "a segment that is given up is all dead");
-        let bare = Self { is_listed: self.is_listed, ..Self::bare() };
+        let bare = Self { is_listed: self.is_listed, is_changed: self.is_changed, ..Self::bare() };
         std::mem::replace(self, bare).memory
     }
 

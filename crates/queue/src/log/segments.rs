@@ -27,9 +27,12 @@ use super::notices::Notice;
 use super::piece::Piece;
 use super::segment::Segment;
 use super::segment::windows::Window;
+use crate::containers::heap::heap;
 use crate::containers::slab::{NIL, Slab, index_by_slot};
 use crate::containers::surplus::Surplus;
+use crate::containers::tracker::Tracker;
 use crate::limits::{SEGMENT_BYTES, SEGMENT_POOL_BYTES_MAX};
+use crate::log::share::Share;
 use crate::trials::Size;
 
 /// The number of bits for an index in a segment, and for an offset. The remaining bits are for the
@@ -55,6 +58,7 @@ pub(crate) fn segment_bytes() -> [usize; SEGMENT_BYTES.len()] {
 pub(crate) struct Segments {
     /// A free slot has no memory.
     pub slots: Slab<Segment>,
+    pub tracker: Tracker<Share>,
     /// The first pooled segment of each size. Pooled segments keep their memory.
     pooled: [u32; SEGMENT_BYTES.len()],
     pub surplus: Surplus,
@@ -92,6 +96,7 @@ impl Segments {
     pub fn new(shard: u8) -> Self {
         Self {
             slots: Slab::new(),
+            tracker: Tracker::default(),
             pooled: [NIL; SEGMENT_BYTES.len()],
             surplus: Surplus::new(SEGMENT_POOL_BYTES_MAX),
             freed: 0,
@@ -291,6 +296,7 @@ impl Segments {
             self.count_cached(slot, 0);
         }
         let segment = &mut self.slots[slot];
+        self.tracker.note(&mut segment.is_changed, slot);
         segment.close();
         let capacity = segment.capacity() as usize;
         let size = segment_bytes().iter().position(|bytes| *bytes == capacity);
@@ -319,9 +325,40 @@ impl Segments {
         }
     }
 
+    /// Returns true if the pools have memory.
+    pub fn has_pooled(&self) -> bool {
+        self.surplus.pooled() + self.blobs.pool.surplus.pooled() > 0
+    }
+
+    /// Frees unused slots of segments and blobs if most are unused.
+    pub fn shrink_tables(&mut self) {
+        let before = (self.slots.slots(), self.blobs.slots.slots());
+        if self.slots.is_sparse(self.tracker.take_peak()) {
+            // Pooled segments would keep their slots.
+            self.surplus.release();
+            self.slots.shrink(|segment| !segment.is_changed);
+            self.tracker.truncate(self.slots.slots());
+            self.lingering.new.shrink_to_fit();
+            self.lingering.old.shrink_to_fit();
+        }
+        self.blobs.shrink_tables();
+        let (segments, blobs) = (self.slots.slots(), self.blobs.slots.slots());
+        if let Some(cache) = self.cache.as_ref().filter(|_| (segments, blobs) != before) {
+            cache.retain(self.partition, |candidate| match candidate {
+                Cached::Segment(slot) => (slot as usize) < segments,
+                Cached::Blob(slot) => (slot as usize) < blobs,
+            });
+        }
+    }
+
     /// Counts memory of a queue or a segment that has gone to the allocator.
     pub fn note_freed(&mut self) {
         self.freed = self.freed.saturating_add(1);
+    }
+
+    /// Like [`Segments::note_freed`], for so many bytes.
+    pub fn note_freed_bytes(&mut self, bytes: u64) {
+        self.freed = self.freed.saturating_add((bytes >> 10) as u32);
     }
 
     /// Returns true if at least `least` pieces of memory have gone to the allocator since this last
@@ -513,7 +550,7 @@ impl Log {
     }
 }
 
-index_by_slot!(Segments, Segment);
+index_by_slot!(Segments, Segment, tracker);
 
 /// The place of a message: its segment, its index there, and the offset at which its record was
 /// put.
@@ -618,6 +655,9 @@ impl Handles {
 fn dead_of(segment: &Segment, entries: u32) -> u32 {
     entries.saturating_sub(segment.live + segment.kept)
 }
+
+heap!(Segments: slots, tracker, handles, lingering, blobs, room, news, notices, changes, directory);
+heap!(Handles: all);
 
 #[cfg(test)]
 mod tests {

@@ -35,7 +35,9 @@ impl Store {
     }
 
     fn known_to_plane(&mut self, queue: u32) -> &mut KnownToPlane {
-        &mut self.catalog.at_mut(queue).rare().known_to_plane
+        let rare = self.catalog.at_mut(queue).rare();
+        rare.settings_bytes.set(None);
+        &mut rare.known_to_plane
     }
 
     /// Notes a change of a queue's bindings: the number of a new binding, or `None` if it was

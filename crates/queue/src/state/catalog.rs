@@ -14,9 +14,12 @@ use ringway_protocol::reply::ListEntry;
 use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
 
 use super::queue::Queue;
+use crate::containers::heap::heap;
 use crate::containers::ids::{FIRST_NUMBER, LOWER_BITS, NS_PER_NUMBER, number};
 use crate::containers::tally::Tally;
+use crate::containers::tracker::Tracker;
 use crate::log::changes::Change;
+use crate::state::account::Counted;
 
 /// Maximum number of slots that one call of [`Catalog::list`] examines.
 const LISTED_PER_CALL_MAX: usize = 4096;
@@ -47,6 +50,16 @@ struct Slot {
     queue: Option<Box<Queue>>,
 }
 
+impl Slot {
+    /// Returns its queue for a change.
+    #[inline(always)]
+    fn lend(&mut self, place: usize, tracker: &mut Tracker<()>) -> Option<&mut Queue> {
+        let queue = self.queue.as_deref_mut()?;
+        tracker.note(&mut queue.is_changed, place as u32);
+        Some(queue)
+    }
+}
+
 /// All queues of a partition.
 #[derive(Debug)]
 pub(crate) struct Catalog {
@@ -69,6 +82,9 @@ pub(crate) struct Catalog {
     deleted: BTreeMap<u32, Box<Queue>>,
     /// The refusal for a queue that it does not have. It is another one if the partition is absent.
     pub unknown: Rejection,
+    /// The indices in `slots` whose queues have to be counted again, and the sum over all queues.
+    pub tracker: Tracker<()>,
+    pub counted: Counted,
 }
 
 impl Catalog {
@@ -87,6 +103,8 @@ impl Catalog {
             names,
             deleted,
             unknown,
+            tracker: Tracker::default(),
+            counted: Counted::default(),
         }
     }
 
@@ -186,7 +204,7 @@ impl Catalog {
 
     /// Iterates over all queues that are not deleted.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Queue> {
-        self.slots.iter_mut().filter_map(|slot| slot.queue.as_deref_mut())
+        (0..).zip(&mut self.slots).filter_map(|(place, slot)| slot.lend(place, &mut self.tracker))
     }
 
     /// Renames a queue. The new name must be valid and unused.
@@ -313,7 +331,8 @@ impl Catalog {
         options: QueueOptions,
         part: u8,
     ) {
-        let queue = Queue::new(id, name.clone(), options, self.seed, part);
+        let mut queue = Queue::new(id, name.clone(), options, self.seed, part);
+        self.tracker.note(&mut queue.is_changed, place as u32);
         self.slots[place].queue = Some(Box::new(queue));
         self.names.insert(name, id.slot() as u32);
         self.count.add(1);
@@ -370,7 +389,9 @@ impl Catalog {
 
     /// Frees the slot of a deleted queue, to which nothing may refer any more.
     pub fn free(&mut self, slot: u32) {
-        self.deleted.remove(&slot);
+        if let Some(queue) = self.deleted.remove(&slot) {
+            self.counted.replace(queue.account.own, Counted::default());
+        }
         self.free.push_back(self.place(slot) as u32);
     }
 
@@ -383,7 +404,7 @@ impl Catalog {
     #[inline]
     pub fn get_mut(&mut self, id: QueueId) -> Result<&mut Queue, Rejection> {
         let place = self.place(id.slot() as u32);
-        let queue = self.slots.get_mut(place).and_then(|slot| slot.queue.as_deref_mut());
+        let queue = self.slots.get_mut(place).and_then(|slot| slot.lend(place, &mut self.tracker));
         queue.filter(|queue| queue.id == id).ok_or(self.unknown)
     }
 
@@ -397,7 +418,15 @@ impl Catalog {
     #[inline]
     pub fn find_mut(&mut self, slot: u32) -> Option<&mut Queue> {
         let place = self.place(slot);
-        self.slots.get_mut(place)?.queue.as_deref_mut()
+        self.slots.get_mut(place)?.lend(place, &mut self.tracker)
+    }
+
+    /// Returns the next queue that may have changed since it was counted, unless it is deleted.
+    pub fn next_changed(&mut self) -> Option<&mut Queue> {
+        let (place, ()) = self.tracker.next()?;
+        let queue = self.slots[place as usize].queue.as_deref_mut()?;
+        queue.is_changed = false;
+        Some(queue)
     }
 
     /// Prefetches the entry that points to the queue in a slot.
@@ -419,7 +448,7 @@ impl Catalog {
     #[inline]
     pub fn at_mut(&mut self, slot: u32) -> &mut Queue {
         let place = self.place(slot);
-        match &mut self.slots[place].queue {
+        match self.slots[place].lend(place, &mut self.tracker) {
             Some(queue) => queue,
             None => self.deleted.get_mut(&slot).expect("a slot in use has a queue"),
         }
@@ -480,3 +509,5 @@ pub(crate) fn defaults_for(name: &QueueName, mut defaults: QueueOptions) -> Queu
     let unlimited = QueueOptions { deliveries_max: 0, ..defaults };
     if fit(name, defaults).is_ok() { defaults } else { unlimited }
 }
+
+heap!(Catalog: slots, free, names, deleted, tracker);

@@ -25,6 +25,7 @@ use super::keys::KeyStates;
 use super::leases::Leases;
 use super::queue::Queue;
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::containers::pages::{Discarded, Table};
 use crate::containers::wheel::TimerId;
 use crate::log::Log;
@@ -134,6 +135,7 @@ impl Queue {
     /// their order, and can have the same id.
     #[inline]
     pub fn note_tags(&mut self, tags: Tags) {
+        self.has_attributes |= tags != Tags::NONE;
         self.has_headers |= tags.meets(Tags::HEADER);
         if tags.meets(Tags::TENANT | Tags::ID) && !self.name.is_dead_letter() {
             if tags.meets(Tags::TENANT) {
@@ -398,3 +400,5 @@ impl Control {
         self.schedules.write(queue, write)
     }
 }
+
+heap!(Controlled: scheduled, due);

@@ -18,6 +18,7 @@ use ringway_protocol::{QueueOptions, Records};
 use self::producers::{Producers, ProducersConfig};
 use self::window::{Digest, Window};
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::containers::pages::Table;
 use crate::limits::{PRODUCER_BATCHES_MAX, PRODUCERS_MAX};
 use crate::log::changes::Change;
@@ -198,3 +199,5 @@ impl Batch {
         }
     }
 }
+
+heap!(Batch: digests, places);

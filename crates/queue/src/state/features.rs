@@ -77,6 +77,7 @@ impl Queue {
 
     /// Returns the state of the features, and creates it if necessary.
     pub fn featured(&mut self) -> &mut Featured {
+        self.rare().settings_bytes.set(None);
         self.rare().featured.get_or_insert_default()
     }
 

@@ -11,6 +11,7 @@ use super::delayed::Delayed;
 use super::keys::KeyStates;
 use super::waits::Turns;
 use super::weights::Rotation;
+use crate::containers::heap::heap;
 use crate::containers::rarely::Rarely;
 use crate::containers::slab::NIL;
 use crate::log::changes::Change;
@@ -382,3 +383,7 @@ impl Group {
         (self.paused, self.single_active) = (flags.paused, flags.single_active);
     }
 }
+
+heap!(Groups: first, more; each more);
+// Keys and retries are other kinds of the accounts.
+heap!(Group: name, waits);

@@ -2,6 +2,7 @@
 
 use ringway_protocol::request::{Producer, Put};
 
+use crate::containers::heap::{Heap, heap};
 use crate::containers::rarely::Nothing;
 use crate::containers::slab::{List, Slab};
 use crate::containers::tally::{Tally, Total};
@@ -33,6 +34,8 @@ pub(crate) struct HeldPuts {
     pub slots: Slab<HeldPut>,
     count: Tally,
     bytes: Tally,
+    /// The memory of the records in all slots.
+    capacity_bytes: usize,
 }
 
 impl HeldPuts {
@@ -46,7 +49,9 @@ impl HeldPuts {
     pub fn keep(&mut self, put: &Put<'_>) -> u32 {
         let slot = self.slots.reuse(HeldPut::default);
         let held = &mut self.slots[slot];
+        self.capacity_bytes -= held.records.capacity();
         held.records.extend_from_slice(put.records.as_bytes());
+        self.capacity_bytes += held.records.capacity();
         (held.count, held.producer) = (put.records.count(), put.producer);
         self.count.add(1);
         self.bytes.add(held.records.len());
@@ -60,7 +65,7 @@ impl HeldPuts {
         self.bytes.subtract(held.records.len());
         held.records.clear();
         if held.records.capacity() > SPARE_HELD_BYTES_MAX {
-            held.records = Vec::new();
+            self.capacity_bytes -= std::mem::take(&mut held.records).capacity();
         }
         self.slots.free(slot);
     }
@@ -76,7 +81,22 @@ impl HeldPuts {
         self.slots[slot].records = records;
     }
 
+    /// Frees all slots if none is used.
+    pub fn shrink(&mut self) {
+        if self.slots.is_empty() {
+            (self.slots, self.capacity_bytes) = (Slab::new(), 0);
+        }
+    }
+
     pub fn is_full(&self, more: u64) -> bool {
         self.count.total() >= HELD_PUTS_MAX || self.bytes.total() as u64 + more > HELD_BYTES_MAX
+    }
+}
+
+heap!(HeldList:);
+
+impl Heap for HeldPuts {
+    fn heap_bytes(&self) -> usize {
+        self.slots.heap_bytes() + self.capacity_bytes
     }
 }

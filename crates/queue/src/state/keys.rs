@@ -32,6 +32,7 @@ use self::aside::{Aside, Split};
 use self::batches::Buffers;
 use super::groups::Group;
 use super::queue::Queue;
+use crate::containers::heap::heap;
 use crate::containers::names::Names;
 use crate::containers::pages::{Discarded, ENTRIES, Table};
 use crate::containers::rarely::Nothing;
@@ -442,6 +443,13 @@ impl Table for KeyStates {
         self.aside.free_some() || !self.disputed.is_empty() || !self.states.0.is_empty()
     }
 }
+
+heap!(Keys: names);
+heap!(States: 0);
+heap!(
+    KeyStates: states, aside, followers, recent, hints, passed, holders, contested, disputed,
+    buffers
+);
 
 #[cfg(test)]
 mod tests;

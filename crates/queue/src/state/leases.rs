@@ -4,6 +4,7 @@
 //! that was never issued, without storing either.
 
 mod consumers;
+mod size;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,15 +18,18 @@ use super::ending::Ending;
 use super::reserve::Reserve;
 use crate::clock::Now;
 use crate::containers::bits::{alike, fill, has};
+use crate::containers::heap::heap;
 use crate::containers::ids::Ids;
 use crate::containers::rarely::{Nothing, Rarely};
 use crate::containers::slab::{Links, NIL, Slab, bypass, index_by_slot, prepend};
 use crate::containers::tally::{Tally, Total};
+use crate::containers::tracker::Tracker;
 use crate::containers::wheel::{TimerId, Wheel};
 use crate::log::changes::Change;
 use crate::log::dead_letter::Reason;
 use crate::log::piece::{Piece, Position};
 use crate::log::segments::Segments;
+use crate::log::share::LeaseShare;
 use crate::log::timers::Timer;
 use crate::state::groups::GroupSlot;
 
@@ -49,6 +53,8 @@ pub(crate) struct Lease {
     pub queue: u32,
     pub group: u16,
     pub taker: Taker,
+    /// Whether the slot has to be counted again.
+    pub is_changed: bool,
     pub(crate) consumer: Consumer,
     /// The slot of the subscription that got the messages, or `NIL`.
     pub subscription: u32,
@@ -208,6 +214,7 @@ impl Lease {
             queue: NIL,
             group: 0,
             taker: Taker::Consumer,
+            is_changed: false,
             consumer: Consumer::NONE,
             subscription: NIL,
             ends_ns: 0,
@@ -354,6 +361,7 @@ pub(crate) struct Leases {
     pub ids: Ids,
     pub consumers: Consumers,
     pub slots: Slab<Lease>,
+    pub tracker: Tracker<LeaseShare>,
     /// The number of leases, and its limit for the shard.
     count: Tally,
     active_max: usize,
@@ -392,6 +400,7 @@ impl Leases {
             reserve: Rc::default(),
             spares,
             spare_pieces: 0,
+            tracker: Tracker::default(),
             late,
             late_again_ns,
             begun: BTreeMap::new(),
@@ -475,7 +484,7 @@ impl Leases {
         let slot = self.slots.reuse(|| Lease::new(first));
         let id = LeaseId(self.ids.make(slot));
         prepend(list, &mut self.slots, slot, |lease| &mut lease.of_group);
-        let lease = &mut self.slots[slot];
+        let lease = &mut self[slot];
         lease.id = id;
         (lease.queue, lease.group, lease.consumer) = (queue, group as u16, consumer);
         (lease.messages, lease.unsettled) = (messages, messages);
@@ -583,7 +592,7 @@ impl Leases {
     /// The part of [`Leases::end`] that a series needs for each of its leases.
     #[inline(always)]
     pub fn unlink(&mut self, slot: u32, list: &mut u32) {
-        let lease = &mut self.slots[slot];
+        let lease = &mut self[slot];
         lease.queue = NIL;
         let id = lease.id;
         let neighbours = bypass(&mut self.slots, slot, |lease| &mut lease.of_group);
@@ -669,7 +678,7 @@ impl Leases {
     }
 }
 
-index_by_slot!(Leases, Lease);
+index_by_slot!(Leases, Lease, tracker);
 
 /// What happens to messages when their lease, or their part of it, ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -698,6 +707,8 @@ pub(crate) enum End {
     /// The messages end without their consumer.
     Deleted(Ending),
 }
+
+heap!(Cuts: places);
 
 #[cfg(test)]
 mod tests {

@@ -9,6 +9,7 @@ use super::control::tracking::Claims;
 use super::dedup::Batch;
 use super::queue::{Queue, lifetime_ms};
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::log::blobs::Naming;
 use crate::log::changes::Stretch;
 use crate::log::logs::{LOGS, SCHEDULED};
@@ -379,3 +380,6 @@ impl Stored {
         })
     }
 }
+
+heap!(Scratch: placements, parts, ids, claims, blobs, hashes, sequences, answer);
+heap!(Part: bytes, keys, due, mortal);

@@ -5,6 +5,7 @@ use ringway_protocol::QueueId;
 use super::ending::Ending;
 use super::keys::Drained;
 use super::queue::Queue;
+use crate::containers::heap::Heap;
 use crate::containers::pages::Discarded;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::Piece;
@@ -115,5 +116,14 @@ impl Queue {
             going.unseen.pop();
         }
         None
+    }
+}
+
+impl Heap for Purge {
+    fn heap_bytes(&self) -> usize {
+        let Going { seen, aside, unseen, .. } = &self.going;
+        let tables =
+            seen.iter().map(|it| it.1.heap_bytes()).chain(aside.iter().map(|it| it.1.heap_bytes()));
+        seen.heap_bytes() + aside.heap_bytes() + unseen.heap_bytes() + tables.sum::<usize>()
     }
 }

@@ -1,5 +1,6 @@
 //! One queue: its logs, groups, options and figures.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use ringway_jobs::moves::{Filter, HeldKeys};
@@ -19,6 +20,8 @@ use crate::containers::wheel::TimerId;
 use crate::log::logs::{LOGS, Logs, SCHEDULED, priority_of};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
+use crate::log::share::Bytes;
+use crate::state::account::Account;
 use crate::trials::{State, States};
 
 /// In release builds, the invariants of a queue are checked once for this many messages.
@@ -46,6 +49,8 @@ pub(crate) struct Queue {
     pub mortal: bool,
     /// Whether a message may have a header, and so a caller or a limit of attempts.
     pub has_headers: bool,
+    /// Whether a message may have any attribute.
+    pub has_attributes: bool,
     /// Whether an administrator has named a limit on messages or bytes, which SQS must not lift.
     pub has_chosen_limits: bool,
     /// Whether a put may have to check more than the limits: see [`Queue::is_careful`].
@@ -69,6 +74,9 @@ pub(crate) struct Queue {
     pub dead_letters: Option<QueueId>,
     /// Puts that wait for room in the queue.
     pub held_puts: Rarely<HeldList>,
+    /// Its sizes at the last count, and whether it has to be counted again.
+    pub account: Account,
+    pub is_changed: bool,
 }
 
 /// Which requests to a queue are paused.
@@ -108,6 +116,8 @@ pub(crate) struct Rare {
     pub purging: u64,
     /// Features, and moves in the background.
     pub featured: Option<Box<Featured>>,
+    /// The size of the features and of `known_to_plane`, unless they have changed since.
+    pub settings_bytes: Cell<Option<Bytes>>,
 }
 
 /// The facts about a queue that every shard of the plane needs, besides its id. The shard that runs
@@ -153,6 +163,7 @@ impl Queue {
             seed,
             mortal: false,
             has_headers: false,
+            has_attributes: false,
             has_chosen_limits: false,
             special: false,
             pause: Pause::default(),
@@ -165,6 +176,8 @@ impl Queue {
             counters: Counters::default(),
             dead_letters: None,
             held_puts: Rarely::new(),
+            account: Account::default(),
+            is_changed: false,
         };
         queue.note_specialities();
         queue

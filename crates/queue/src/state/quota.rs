@@ -25,6 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::queue::Queue;
 use crate::containers::figure::Figure;
+use crate::containers::heap::heap;
 use crate::limits::QUOTAS_MAX;
 
 const EXCEEDED: Rejection =
@@ -350,3 +351,6 @@ impl Queue {
         applies.then(|| self.used_ns.saturating_add(self.options.idle_ms.saturating_mul(1_000_000)))
     }
 }
+
+heap!(Uses: deleted, ledger);
+heap!(Ledger: changed);

@@ -1,6 +1,7 @@
 //! The times at which single messages become ready or expire.
 
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::containers::timer_queue::{Sweep, TimerQueue};
 use crate::limits::TIMERS_PER_CALL_MAX;
 use crate::log::segments::Segments;
@@ -138,3 +139,5 @@ impl Schedule {
         }
     }
 }
+
+heap!(Schedule: after, at, misplaced, expiries, places);

@@ -5,6 +5,7 @@ use ringway_protocol::reply::{DELIVERY_BYTES, RUN_BYTES};
 use ringway_protocol::request::Take;
 
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::limits::TAKE_BYTES_DEFAULT;
 use crate::log::Log;
 use crate::log::piece::{Budget, Piece, short_ms};
@@ -134,3 +135,5 @@ impl Selection {
         }
     }
 }
+
+heap!(Selection: pieces, expired, first, stretches);

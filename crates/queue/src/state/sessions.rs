@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ringway_protocol::{QueueId, SubscriptionId};
 
+use crate::containers::heap::heap;
 use crate::limits::SESSIONS_MAX;
 
 /// The sessions of all queues of a store.
@@ -48,3 +49,5 @@ impl Sessions {
         self.recent.entry(session).or_insert_with(|| self.older.remove(&session).unwrap_or(new))
     }
 }
+
+heap!(Sessions: recent, older, waiting);

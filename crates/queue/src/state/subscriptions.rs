@@ -7,6 +7,7 @@ use ringway_protocol::{GroupId, QueueId, SubscriptionId};
 
 use super::leases::End;
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::containers::ids::Ids;
 use crate::containers::rate::TokenBucket;
 use crate::containers::slab::{NIL, Slab, index_by_slot};
@@ -123,7 +124,7 @@ impl Subscription {
 #[derive(Debug)]
 pub(crate) struct Subscriptions {
     pub ids: Ids,
-    slots: Slab<Subscription>,
+    pub slots: Slab<Subscription>,
     pub count: Tally,
     /// The shares that may have something to report.
     pub demands: VecDeque<SubscriptionId>,
@@ -296,6 +297,8 @@ pub(crate) struct Leaving {
     /// How its messages return.
     pub end: fn(Now) -> End,
 }
+
+heap!(Subscriptions: ids, slots, demands);
 
 #[cfg(test)]
 mod tests {

@@ -7,7 +7,8 @@ use std::ops::Range;
 use ringway_protocol::QueueId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::containers::packed::{Packed, Row, tree_bytes};
+use crate::containers::heap::tree_bytes;
+use crate::containers::packed::{Packed, Row};
 use crate::log::changes::Change;
 use crate::log::dead_letter::LastError;
 use crate::log::notices::Condemned;

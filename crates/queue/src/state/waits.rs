@@ -16,6 +16,7 @@ use std::rc::Rc;
 use ringway_protocol::request::Take;
 use ringway_protocol::{QueueId, Rejection};
 
+use crate::containers::heap::heap;
 use crate::containers::rarely::Nothing;
 use crate::containers::slab::{Links, List, NIL, Slab, bypass, index_by_slot, prepend};
 use crate::containers::tally::{Tally, Total};
@@ -423,3 +424,7 @@ impl Suspected {
         self.groups.is_empty()
     }
 }
+
+heap!(Waits: slots, askers);
+heap!(Suspected: groups);
+heap!(Turns:);

@@ -8,6 +8,7 @@ use ringway_protocol::QueueId;
 use ringway_workflows::{Change as Part, Question, Trouble, Workflow, tree_bytes};
 
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::containers::pages::{ENTRIES, Table};
 use crate::containers::wheel::TimerId;
 use crate::log::changes::Change;
@@ -15,6 +16,7 @@ use crate::log::events::{Event, News};
 use crate::log::piece::Piece;
 use crate::log::records::INSTANCES;
 use crate::log::segments::Segments;
+use crate::state::catalog::Catalog;
 
 /// Nanoseconds after a start during which a workflow may repeat a message that is already in its
 /// queue. A paused workflow repeats it only when it is resumed.
@@ -53,6 +55,20 @@ pub(crate) struct Workflows {
     /// The instances that [`Store::apply`] has changed lately, with their slots.
     pub applied: Vec<(u32, String)>,
 }
+
+/// A workflow counts in the account of its queue, so lending it is a change of that queue.
+impl Workflows {
+    pub fn lend(&mut self, catalog: &mut Catalog, slot: u32) -> Option<&mut Box<Entry>> {
+        self.all.get_mut(&slot).inspect(|_| _ = catalog.find_mut(slot))
+    }
+
+    pub fn lend_or_add(&mut self, catalog: &mut Catalog, slot: u32) -> &mut Entry {
+        catalog.find_mut(slot);
+        self.all.entry(slot).or_default()
+    }
+}
+
+heap!(Workflows: all, woken, applied);
 
 impl Table for Workflow {
     fn free_some(&mut self) -> bool {

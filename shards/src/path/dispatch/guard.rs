@@ -286,7 +286,7 @@ fn subjects_of(
 fn control_subject(queue: QueueId, ask: &str) -> Option<(Subject<'_>, Option<Permission>)> {
     let parsed = from_json(ask).ok()?;
     let subject = match &parsed {
-        Ask::AllSchedules(_) => return None,
+        Ask::AllSchedules(_) | Ask::Usage(_) => return None,
         Ask::Declare(Declare { name, .. }) | Ask::Queue(queues::Ask::Create(name, _)) => {
             // A name that JSON has escaped needs the permission for all queues.
             Subject::Name(ask.matches(name.as_str()).next().unwrap_or_default())

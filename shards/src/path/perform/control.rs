@@ -105,6 +105,7 @@ impl Performer {
             Ask::AllSchedules(list) => {
                 return Ok(to_json(&self.schedules(user, (queue, true), &list)?));
             }
+            Ask::Usage(start) => return Ok(to_json(&self.usage(user, queue, start.position)?)),
             Ask::History {} => {
                 let mut history = self.history.of(&self.stores, queue, now)?;
                 history.parts.extend(self.spreads.parts(queue).iter().skip(1).map(|part| part.0));

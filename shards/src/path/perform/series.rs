@@ -129,6 +129,7 @@ impl Performer {
         if records.check_put().is_err()
             || records.tags().meets(Tags::BLOB)
             || self.shed != Shed::Nothing
+            || self.sheds_dedup
         {
             return false;
         }

@@ -4,12 +4,14 @@ use ringway_shards::queue::trials::Reached;
 use ringway_simulator::compare::compare;
 use ringway_simulator::reach;
 use ringway_simulator::run::{Options, run};
+use ringway_simulator::shards_under_test::WEIGH;
 
 const SEEDS: u64 = 60;
 const COMPARED_SEEDS: u64 = 40;
 
 #[test]
 fn each_fast_path_works_in_each_state() {
+    WEIGH.get_or_init(|| |call| allocation_counter::measure(call).bytes_current.unsigned_abs());
     let options = Options { swarm: true, ..Options::default() };
     let run = |seed| run(seed, options).unwrap_or_else(|failure| panic!("{failure}")).reached;
     let mut reached = Reached::default();

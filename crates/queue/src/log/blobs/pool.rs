@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use ringway_memory::SegmentMemory;
 
 use super::PAGE_BYTES;
+use crate::containers::heap::Heap;
 use crate::containers::surplus::Surplus;
 use crate::limits::BLOB_POOL_BYTES_MAX;
 
@@ -94,6 +95,13 @@ impl Pool {
             let piece = self.pinned.pop_front().expect("there are so many");
             self.keep(piece);
         }
+    }
+}
+
+impl Heap for Pool {
+    fn heap_bytes(&self) -> usize {
+        // Each piece also has a counted reference, which is smaller than its entry in a list.
+        2 * (self.free.heap_bytes() + self.pinned.heap_bytes()) + self.surplus.pooled()
     }
 }
 

@@ -8,7 +8,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::merged;
-use crate::containers::packed::{Packed, tree_bytes};
+use crate::containers::heap::tree_bytes;
+use crate::containers::packed::Packed;
 use crate::containers::pages::Table;
 use crate::containers::rarely::Nothing;
 use crate::log::changes::Change;

@@ -9,7 +9,7 @@ use ringway_protocol::{Record, record};
 use super::Segment;
 use super::marks::Marks;
 use super::moves::{Moved, Moves};
-use super::outline::{Outline, PLAIN, visit_records};
+use super::outline::Outline;
 use super::records::Body;
 use super::windows::Windows;
 use crate::clock::Now;
@@ -78,16 +78,6 @@ impl Segment {
             Body::Resident(resident) => resident.from(offset),
         };
         record::first(bytes).expect("a stored record is whole").0
-    }
-
-    /// Returns the bytes of the attributes that the outline keeps of a message which is not gone.
-    pub fn stub_bytes(&self, index: u32) -> usize {
-        let mut bytes = self.outline().map_or(0, |outline| outline.stub(index).0.len());
-        if !self.is_cold() {
-            let record = self.record(self.offset_of(self.first_sequence + u64::from(index)));
-            visit_records(record, |_, stub| bytes = stub.len());
-        }
-        bytes - PLAIN.len()
     }
 
     /// Appends the outlines of records to a cold segment. Returns false if they do not fit.

@@ -12,7 +12,8 @@
 
 use ringway_memory::prefetch;
 
-use crate::containers::bits::{alike, has, set};
+use crate::containers::bits::{alike, has, runs, set};
+use crate::containers::heap::heap;
 
 /// The bits and counts of one segment.
 #[derive(Debug, Default)]
@@ -133,6 +134,19 @@ impl Done {
         (erased, alike(bits, index + erased, end, false))
     }
 
+    /// Returns the number of runs of messages that are not erased, not gone, and only kept.
+    pub fn runs(&self, messages: u32) -> [u32; 3] {
+        let word = |bits: &[u64], at: usize| bits.get(at).copied().unwrap_or(0);
+        // All messages after the last word are one run.
+        let messages = messages.min(64 * self.gone.len() as u32 + 1);
+        let live = runs(messages, |at| !word(&self.gone, at));
+        if !self.keeps {
+            return [live, live, 0];
+        }
+        let kept = runs(messages, |at| word(&self.gone, at) & !word(&self.erased, at));
+        [runs(messages, |at| !word(&self.erased, at)), live, kept]
+    }
+
     /// Marks messages as gone. They must not be gone already.
     #[inline(always)]
     pub fn mark(&mut self, first: u32, count: u32) {
@@ -209,3 +223,5 @@ impl Done {
         }
     }
 }
+
+heap!(Done: gone, left, erased, revived);

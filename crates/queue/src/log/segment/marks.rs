@@ -1,5 +1,6 @@
 //! Finds where a message of a segment begins, without reading the records before it.
 
+use crate::containers::heap::heap;
 use crate::log::piece::Budget;
 
 /// Minimum number of messages between two marks, unless a batch provides its own marks.
@@ -76,3 +77,5 @@ impl Marks {
         last.map_or((0, 0), |mark| (mark.messages - index, mark.bytes - offset))
     }
 }
+
+heap!(Marks: marks);

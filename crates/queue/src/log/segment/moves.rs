@@ -3,6 +3,7 @@
 use ringway_memory::prefetch;
 use ringway_protocol::record::RECORD_HEADER_BYTES;
 
+use crate::containers::heap::heap;
 use crate::limits::SEGMENT_BYTES;
 
 /// Approximate number of stretches for each entry of the guide.
@@ -131,6 +132,8 @@ impl Moves {
         }
     }
 }
+
+heap!(Moves: stretches, guide);
 
 #[cfg(test)]
 mod tests {

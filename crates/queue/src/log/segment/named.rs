@@ -1,5 +1,7 @@
 //! The blobs that the messages of a segment refer to.
 
+use crate::containers::heap::heap;
+
 /// Replaces the slot of a blob that has been released.
 const GONE: u32 = u32::MAX;
 
@@ -73,6 +75,8 @@ impl Named {
         }
     }
 }
+
+heap!(Named: blobs);
 
 #[cfg(test)]
 mod tests {

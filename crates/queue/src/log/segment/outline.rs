@@ -10,6 +10,7 @@ use ringway_protocol::record::{
 };
 use ringway_protocol::{Attribute, Record, record};
 
+use crate::containers::heap::heap;
 use crate::containers::varint::{read_lengths, write_lengths};
 use crate::log::dead_letter::QUEUE_HEADER;
 use crate::log::piece::Budget;
@@ -161,6 +162,26 @@ impl Outline {
         (messages, bytes)
     }
 
+    /// Like [`visit_records`], for adjacent messages that are not erased.
+    pub fn visit(&self, first: u32, count: u32, mut visit: impl FnMut((u32, u32), &[u8])) {
+        let (mut index, end) = (first, first + count);
+        let mut after = self.stub_starts.partition_point(|(first, _)| *first <= index);
+        for (mut alike, length) in self.lengths_from(self.offset_of(first)) {
+            while alike > 0 && index < end {
+                let last = (self.messages, self.stubs.len() as u32);
+                let (until, to) = self.stub_starts.get(after).copied().unwrap_or(last);
+                let from = self.stub_starts[..after].last().map(|(_, at)| *at as usize);
+                let here = alike.min(until.min(end) - index);
+                visit((here, length), from.map_or(PLAIN, |from| &self.stubs[from..to as usize]));
+                (index, alike) = (index + here, alike - here);
+                after += usize::from(index == until);
+            }
+            if index == end {
+                break;
+            }
+        }
+    }
+
     /// Returns the runs after so many marks, each with the index and offset of its first record.
     #[inline(always)]
     fn runs(&self, marks: usize) -> impl Iterator<Item = (u32, u32, (u32, u32))> + '_ {
@@ -178,14 +199,23 @@ impl Outline {
 }
 
 /// Calls `visit` with the number, the length and the stub of consecutive records that are alike.
-pub fn visit_records(mut records: &[u8], mut visit: impl FnMut((u32, u32), &[u8])) {
-    let mut stub = Vec::new();
+pub fn visit_records(records: &[u8], visit: impl FnMut((u32, u32), &[u8])) {
+    visit_records_with(&mut Vec::new(), records, visit);
+}
+
+/// Like [`visit_records`], with a reused buffer.
+#[inline]
+pub fn visit_records_with(
+    stub: &mut Vec<u8>,
+    mut records: &[u8],
+    mut visit: impl FnMut((u32, u32), &[u8]),
+) {
     while let Some((first, rest)) = record::first(records) {
         let length = records.len() - rest.len();
         let mut count = 1;
         if first.has_attributes() {
-            write_stub(&first, &records[RECORD_HEADER_BYTES..], &mut stub);
-            visit((count, length as u32), &stub);
+            write_stub(&first, &records[RECORD_HEADER_BYTES..], stub);
+            visit((count, length as u32), stub);
         } else {
             let header = records.first_chunk::<RECORD_HEADER_BYTES>();
             count += rest.chunks_exact(length).take_while(|it| it.first_chunk() == header).count()
@@ -214,6 +244,8 @@ fn write_stub(record: &Record<'_>, mut encoded: &[u8], stub: &mut Vec<u8>) {
     stub[..2].copy_from_slice(&length.to_le_bytes());
     stub[4..6].copy_from_slice(&length.to_le_bytes());
 }
+
+heap!(Outline: lengths, marks, stubs, stub_starts);
 
 #[cfg(test)]
 mod tests {

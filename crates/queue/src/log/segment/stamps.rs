@@ -1,6 +1,7 @@
 //! When the messages of a segment were put.
 
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::limits::SEGMENT_BYTES;
 
 /// The number of bits for a message's index in its segment.
@@ -45,6 +46,11 @@ impl Stamps {
         self.until_ns = 0;
     }
 
+    /// Returns the number of different times.
+    pub fn count(&self) -> u32 {
+        self.stamps.len() as u32
+    }
+
     /// Frees the memory that further stamps would use.
     pub fn shrink(&mut self) {
         self.stamps.shrink_to_fit();
@@ -81,6 +87,8 @@ impl Stamps {
         self.stamps.get(after).map(|stamp| stamp.first())
     }
 }
+
+heap!(Stamps: stamps);
 
 #[cfg(test)]
 mod tests {

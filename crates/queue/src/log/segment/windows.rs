@@ -6,6 +6,7 @@ use std::ops::Range;
 use ringway_memory::{PinnedSlice, SegmentMemory};
 
 use super::moves::Moves;
+use crate::containers::heap::heap;
 
 /// The loaded records of a range of messages, without those that were erased before.
 #[derive(Debug)]
@@ -175,6 +176,9 @@ impl Windows {
         self.wanted.borrow().partition_point(|it| it.indices.end <= index)
     }
 }
+
+heap!(Windows: loaded, wanted; each loaded);
+heap!(Window: moves, memory);
 
 #[cfg(test)]
 mod tests {

@@ -10,12 +10,12 @@ use ringway_jobs::interval_ns;
 use ringway_jobs::words::Controls;
 
 use super::subqueues::Subqueues;
+use crate::containers::heap::heap;
 use crate::containers::names::{NO_HASH, NO_NAME, Names};
 use crate::log::changes::{Change, Changes};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 use crate::state::groups::GroupSlot;
-use crate::state::shrinking::is_oversized;
 
 /// Unused time counts up to this much, so that a late timer or consumer does not lower the rate.
 const BURST_NS: u64 = 50_000_000;
@@ -382,19 +382,22 @@ impl Limiter {
             .sweep(|slot| usage(slot).is_some_and(|it: &Usage| it.leased > 0 || it.is_resting));
     }
 
-    /// Builds the tables again if they are too large for so many messages. The next selection
-    /// lists the ready ones.
+    /// Returns the slots of its largest table, and how many tenants wait for their rates.
     #[inline]
-    pub fn shrink(&mut self, messages: usize, now_ns: u64) {
+    pub fn slots(&self, now_ns: u64) -> (usize, usize) {
         let resting =
             if now_ns < self.tenants.rests_until_ns { self.tenants.resting.len() } else { 0 };
-        if is_oversized(self.subqueues.slots(), messages + resting) {
-            self.renumber(now_ns);
-        }
+        (self.subqueues.slots(), resting)
     }
 
+    /// Returns the number of [`Limiter::paces`] at most.
+    pub fn pace_count(&self) -> usize {
+        self.tenants.resting.len() + 1
+    }
+
+    /// Builds the tables again. The next selection lists the ready messages.
     #[cold]
-    fn renumber(&mut self, now_ns: u64) {
+    pub fn renumber(&mut self, now_ns: u64) {
         let emptied = Subqueues::new(self.subqueues.names.emptied());
         let old = std::mem::replace(&mut self.subqueues, emptied).names;
         self.tenants.resting = BinaryHeap::new();
@@ -439,3 +442,6 @@ impl Limiter {
         }
     }
 }
+
+heap!(Limiter: tenants, subqueues);
+heap!(Tenants: usage, resting);

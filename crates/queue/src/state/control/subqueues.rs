@@ -16,6 +16,7 @@ use ringway_memory::prefetch;
 use self::contests::Contests;
 use self::together::Picked;
 use super::limits::Tenants;
+use crate::containers::heap::heap;
 use crate::containers::names::Names;
 use crate::containers::packed::{Packed, Row};
 use crate::containers::slab::{NIL, Slab};
@@ -576,3 +577,7 @@ impl Priority {
         if returned.sequence <= first.sequence { returned } else { first }
     }
 }
+
+heap!(Subqueues: names, priorities, arrived, picked, contests; each priorities);
+heap!(Arrived: hashes, slots, lengths);
+heap!(Priority: subqueues, turns, spent, later, returned);

@@ -11,6 +11,7 @@ use ringway_protocol::{Code, Record, Records, Rejection, record};
 use super::jobs::{Jobs, noted};
 use super::label::Label;
 use crate::clock::Now;
+use crate::containers::heap::heap;
 use crate::log::changes::job::{Job, PENDING};
 use crate::log::dead_letter::{LastError, Reason, decimal};
 use crate::log::logs::{LOGS, SCHEDULED};
@@ -392,3 +393,5 @@ impl Claims {
         Ok(())
     }
 }
+
+heap!(Claims: hashes, added, reused, known, duplicates, records);

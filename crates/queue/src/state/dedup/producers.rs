@@ -98,6 +98,7 @@ impl Producers {
     }
 
     /// Returns the number of producers in memory.
+    #[cfg(test)]
     pub fn len(&self) -> usize {
         self.ids.len()
     }

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use super::priorities::Mixed;
 use super::{FREE_STATE, KeyStates, State};
+use crate::containers::heap::{Heap, heap};
 use crate::containers::pages::Table;
 use crate::containers::slab::{NIL, Slab};
 use crate::log::Log;
@@ -33,6 +34,8 @@ pub(super) struct Aside {
     pub counts: [u32; SCHEDULED],
     /// The number of suspects among them.
     suspects: u32,
+    /// The number of those that were delivered before.
+    delivered: u32,
     pub mixed: BTreeMap<u32, Box<Mixed>>,
 }
 
@@ -43,6 +46,7 @@ impl Aside {
         lowest: Vec::new(),
         counts: [0; SCHEDULED],
         suspects: 0,
+        delivered: 0,
         mixed: BTreeMap::new(),
     };
 }
@@ -123,6 +127,7 @@ impl KeyStates {
     fn count_aside(&mut self, piece: &Piece) {
         self.count += piece.count;
         self.aside.counts[priority_of(piece.sequence)] += piece.count;
+        self.aside.delivered += piece.count * u32::from(piece.deliveries > 0);
         self.aside.suspects += piece.count * u32::from(piece.is_suspect());
         if let Some(lowest) = self.aside.lowest.get(priority_of(piece.sequence)) {
             lowest.set(lowest.get().min(piece.sequence));
@@ -135,7 +140,13 @@ impl KeyStates {
     fn count_gone(&mut self, piece: &Piece, count: u32) {
         self.count -= count;
         self.aside.counts[priority_of(piece.sequence)] -= count;
+        self.aside.delivered -= count * u32::from(piece.deliveries > 0);
         self.aside.suspects -= count * u32::from(piece.is_suspect());
+    }
+
+    /// Returns how many messages are set aside after a delivery.
+    pub fn delivered_aside(&self) -> u32 {
+        self.aside.delivered
     }
 
     /// Returns true if suspects are set aside, because they have let other priorities pass.
@@ -288,5 +299,14 @@ impl Drained {
 impl Table for Drained {
     fn free_some(&mut self) -> bool {
         self.aside.free_some()
+    }
+}
+
+heap!(Drained: aside);
+
+impl Heap for Aside {
+    fn heap_bytes(&self) -> usize {
+        let mixed = self.mixed.heap_bytes() + self.mixed.len() * size_of::<Mixed>();
+        self.places.heap_bytes() + self.index.heap_bytes() + self.lowest.heap_bytes() + mixed
     }
 }

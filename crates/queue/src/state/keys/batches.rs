@@ -8,6 +8,7 @@ use ringway_protocol::PriorityOrder;
 
 use super::KeyStates;
 use super::aside::Blocked;
+use crate::containers::heap::heap;
 use crate::containers::slab::NIL;
 use crate::log::piece::Piece;
 use crate::log::segment::NO_KEY;
@@ -157,3 +158,5 @@ impl KeyStates {
         &self.buffers.next
     }
 }
+
+heap!(Buffers: slots, words, offsets, next);

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::containers::heap::heap;
 use crate::origin::Origin;
 use crate::state::waits::AskerName;
 
@@ -77,7 +78,7 @@ impl Default for LeasesByConsumer {
 /// effect is that a suspect may wait longer than necessary.
 #[derive(Debug)]
 pub(crate) struct Consumers {
-    pub(super) leases: LeasesByConsumer,
+    pub leases: LeasesByConsumer,
     /// The hash of the partition.
     salt: u16,
     /// True if a consumer's last lease has ended since the waiting suspects were last offered.
@@ -150,3 +151,5 @@ impl Consumers {
         Some(asker)
     }
 }
+
+heap!(Consumers: holders, suspects, turns);

@@ -1,5 +1,6 @@
 //! Job control: ids, limits, turns of tenants and schedules, also after another store takes over.
 
+mod accounts;
 mod bursts;
 mod fairness;
 mod history;

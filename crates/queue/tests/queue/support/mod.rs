@@ -114,3 +114,15 @@ pub fn figure(row: &[u64; QUEUE_COLUMNS.len()], column: &str) -> u64 {
     let index = QUEUE_COLUMNS.iter().position(|name| *name == column);
     row[index.unwrap_or_else(|| panic!("no column {column}"))]
 }
+
+/// Returns the bytes of the state of a store that follows another one.
+pub fn written_bytes(store: &Store) -> u64 {
+    let mut state = Vec::new();
+    store.write_state(&mut |part| std::io::Write::write_all(&mut state, part)).unwrap();
+    state.len() as u64
+}
+
+/// Returns the bytes that a call frees.
+pub fn weigh(call: &mut dyn FnMut()) -> u64 {
+    allocation_counter::measure(call).bytes_current.unsigned_abs()
+}

@@ -6,6 +6,7 @@
 //! weights. A tenant that does not reach its limit has no claims.
 
 use super::Subqueues;
+use crate::containers::heap::heap;
 use crate::state::weights::Rotation;
 
 /// The contests of the tenants of one group.
@@ -97,3 +98,5 @@ impl Subqueues {
         }
     }
 }
+
+heap!(Contests: all, changed);

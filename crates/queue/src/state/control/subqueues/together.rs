@@ -11,6 +11,7 @@ use ringway_memory::prefetch;
 use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 
 use super::{Entry, Priority, SKIPPED_PER_CALL_MAX, Turns};
+use crate::containers::heap::heap;
 use crate::log::piece::{Budget, Piece};
 use crate::log::segments::Segments;
 use crate::state::selection::Selection;
@@ -178,3 +179,5 @@ impl Picked {
         self.counts.clear();
     }
 }
+
+heap!(Picked: messages, order, counts);

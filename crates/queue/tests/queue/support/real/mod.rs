@@ -47,6 +47,9 @@ pub struct Real {
     config: StoreConfig,
     /// A second store that applies the changes of the first one.
     follower: Store,
+    /// A third one without payloads, as for a checkpoint.
+    outlined: Store,
+    commands: u32,
     clock: Clock,
     /// The store's clock at the start of a case.
     start_ns: u64,
@@ -81,6 +84,8 @@ impl Real {
             store: Store::new(config),
             config,
             follower: Store::new(config),
+            outlined: Store::new(config),
+            commands: 0,
             clock: Clock::new(),
             start_ns,
             leases: Vec::new(),
@@ -93,6 +98,7 @@ impl Real {
             stored: Stored::new(),
             pins: Vec::new(),
         };
+        real.outlined.keep_outlines();
         real.store.record_changes();
         real.store.expire(real.now());
         real
@@ -105,6 +111,14 @@ impl Real {
         let mut changes = Vec::new();
         self.store.append_changes(&mut changes);
         self.follower.apply(&changes).expect("changes fit the store that follows them");
+        self.outlined.apply(&changes).expect("changes fit the store that follows them");
+        self.commands += 1;
+        if self.commands.is_multiple_of(5) {
+            self.store.check_checkpoint(super::written_bytes(&self.outlined));
+        }
+        if self.commands.is_multiple_of(23) {
+            self.store.tidy_all();
+        }
         outcome
     }
 
@@ -350,5 +364,6 @@ impl Real {
         let now = self.now();
         follower::take_over(&mut self.restored(), name, now);
         follower::take_over(&mut self.follower, name, now);
+        std::mem::replace(&mut self.follower, Store::new(self.config)).check_memory(super::weigh);
     }
 }

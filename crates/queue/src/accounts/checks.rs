@@ -1,0 +1,65 @@
+//! Compares the accounts with the truth, for tests. They are never too low, and at most a quarter
+//! and a fixed allowance too high.
+
+use super::measure;
+use crate::containers::slab::NIL;
+use crate::log::blobs::Blob;
+use crate::store::Store;
+
+/// The allowances of a store. Most of the first is for the roots of empty trees.
+const MEMORY_ALLOWANCE_BYTES: u64 = 64 << 10;
+const CHECKPOINT_ALLOWANCE_BYTES: u64 = 32 << 10;
+
+impl Store {
+    /// Counts, and panics if a change has passed unnoticed. Visits all objects.
+    pub fn check_accounts(&mut self) {
+        self.count_all();
+        for queue in self.catalog.iter() {
+            queue.known_rare().iter().for_each(|rare| rare.settings_bytes.set(None));
+            let owned = measure(queue, &self.workflows);
+            assert_eq!(queue.account.own, owned.sum(), "{} has {owned:?}", queue.name.as_str());
+        }
+        let segments = self.segments.slots.iter().map(|segment| segment.share(None));
+        let shares = segments.chain(self.segments.blobs.slots.iter().map(Blob::share));
+        let leases = self.leases.slots.iter().filter(|lease| lease.queue != NIL);
+        let leases: u64 = leases.map(|lease| u64::from(lease.share(0, false).memory)).sum();
+        let memory = leases + shares.map(|it| it.tables.memory + it.payload_bytes).sum::<u64>();
+        if self.catalog.next_deleted().is_none() {
+            assert_eq!(self.books.objects.memory, memory, "each object counts once");
+        }
+    }
+
+    /// Panics unless the account fits a checkpoint that has so many bytes of the current state.
+    pub fn check_checkpoint(&mut self, written_bytes: u64) {
+        self.check_accounts();
+        judge("a checkpoint", self.checkpoint_bytes(), written_bytes, CHECKPOINT_ALLOWANCE_BYTES);
+    }
+
+    /// Panics unless the account fits the allocator. `weigh` returns the bytes that a call frees.
+    pub fn check_memory(mut self, weigh: impl FnOnce(&mut dyn FnMut()) -> u64) {
+        // Discarded tables are freed within the next turns, and count for nothing.
+        self.discarded = Default::default();
+        self.check_accounts();
+        let is_deleting = self.catalog.next_deleted().is_some();
+        // Sends may keep payloads beyond the end of the store.
+        let segments = self.segments.slots.iter().filter(|it| it.is_pinned() || it.is_cold());
+        let shares = segments.map(|it| it.share(None));
+        let shares = shares.chain(self.segments.blobs.slots.iter().map(Blob::share));
+        let sent = shares.map(|it| it.payload_bytes).sum::<u64>()
+            + self.segments.blobs.pool.surplus.pooled() as u64;
+        let _of_shard = (self.leases.consumers.leases.clone(), self.segments.cache.clone());
+        let (counted, mut store) = (self.memory_bytes(), Some(self));
+        let freed = weigh(&mut || drop(store.take()));
+        if !is_deleting {
+            judge("memory", counted, freed, MEMORY_ALLOWANCE_BYTES + sent);
+        }
+    }
+}
+
+fn judge(what: &str, counted: u64, real: u64, allowance: u64) {
+    let allowed = real..=real + real / 4 + allowance;
+    assert!(
+        allowed.contains(&counted),
+        "{counted} bytes of {what} are counted, and {real} are used"
+    );
+}

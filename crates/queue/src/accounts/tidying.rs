@@ -1,0 +1,100 @@
+//! Gives back the capacity that a burst has left in the tables and buffers of a store.
+//!
+//! A table keeps the room for its recent load, so a steady load allocates nothing.
+
+use crate::containers::slab::is_spare;
+use crate::limits::COUNTED_PER_CALL_MAX;
+use crate::log::compaction::FEW_MESSAGES_MAX;
+use crate::store::Store;
+
+/// How often a store is tidied after its last use. The first time keeps the room for that load, the
+/// second frees the pools, and the third their slots.
+pub(crate) const TIDYINGS: u8 = 3;
+/// A queue that is in use keeps the room for the puts of so many seconds.
+const KEPT_SECONDS: u64 = 10;
+/// Slots of the catalog that are passed in the time in which one object is counted.
+const SLOTS_PER_OBJECT: usize = 8;
+
+impl Store {
+    /// Gives back all spare capacity, as if the store had been idle for a while.
+    pub fn tidy_all(&mut self) {
+        for _ in 0..TIDYINGS {
+            self.count_all();
+            (self.books.tidyings, self.books.tidied) = (0, Some(0));
+            while self.books.tidied.is_some() {
+                self.tidy_some(0);
+            }
+            while self.segments.has_pooled() || !self.discarded.is_empty() {
+                self.segments.shrink(self.uses.clock_ns);
+                self.discarded.free_some();
+            }
+        }
+        self.count_all();
+    }
+
+    /// Continues a tidying, and returns its work in counted objects. A queue that was not used for
+    /// `idle_ns` keeps no spare room.
+    pub(crate) fn tidy_some(&mut self, idle_ns: u64) -> usize {
+        let Some(mut position) = self.books.tidied.take() else { return 0 };
+        let (now_ns, mut work) = (self.uses.clock_ns, 0);
+        while work < SLOTS_PER_OBJECT * COUNTED_PER_CALL_MAX {
+            let Some(found) = self.catalog.slots_from(position).next() else {
+                self.shrink_tables();
+                if self.books.tidyings + 1 < TIDYINGS {
+                    self.free_buffers();
+                }
+                return work / SLOTS_PER_OBJECT;
+            };
+            (position, work) = (position + 1, work + 1);
+            let Some(queue) = found.filter(|it| it.logs.live() <= FEW_MESSAGES_MAX) else {
+                continue;
+            };
+            let is_idle = now_ns.saturating_sub(queue.used_ns) >= idle_ns;
+            let soon = if is_idle { 0 } else { 1 + KEPT_SECONDS * queue.puts.per_second(now_ns) };
+            let is_too_large = |slots, entries: usize| is_spare(slots, entries + soon as usize);
+            if queue.has_spare(now_ns, is_idle, is_too_large) {
+                let queue = self.catalog.at_mut(queue.id.slot() as u32);
+                work += SLOTS_PER_OBJECT + queue.logs.live() as usize;
+                queue.shrink_tables(&mut self.segments, &mut self.discarded, is_too_large);
+                if is_idle {
+                    queue.free_buffers(&mut self.wheel);
+                }
+            }
+        }
+        self.books.tidied = Some(position);
+        work / SLOTS_PER_OBJECT
+    }
+
+    /// Shrinks the tables that all queues share.
+    pub(super) fn shrink_tables(&mut self) {
+        self.segments.shrink_tables();
+        self.leases.shrink(&mut self.wheel);
+        let busy = self.leases.slots.slots() + self.catalog.tracker.take_peak();
+        if self.waits.slots.is_sparse(busy) {
+            self.waits.slots.shrink(|_| true);
+            self.waits.askers.shrink_to_fit();
+        }
+        if self.subscriptions.slots.is_empty() && self.leaving.is_empty() {
+            self.subscriptions.slots.shrink(|_| true);
+            self.subscriptions.ids.shrink_to(0);
+            (self.sessions.recent, self.sessions.older) = Default::default();
+        }
+        self.wheel.shrink(busy + self.waits.slots.slots());
+    }
+
+    /// Frees the memory that only saves allocations.
+    fn free_buffers(&mut self) {
+        self.segments.shrink_all();
+        self.segments.changes.recorded.iter_mut().for_each(|it| it.bytes.shrink_to_fit());
+        self.held_puts.shrink();
+        self.prepared.shrink();
+        self.offers.shrink_to_fit();
+        self.uses.deleted.shrink_to_fit();
+        let schedule = &mut self.schedule;
+        [&mut schedule.after, &mut schedule.at, &mut schedule.expiries]
+            .into_iter()
+            .for_each(|it| it.shrink());
+        (self.scratch, self.selection, self.cuts, self.books.reader) = Default::default();
+        (self.claimed, self.ending, self.record, self.dead_letter) = Default::default();
+    }
+}

@@ -1,0 +1,79 @@
+//! Large states of each kind: their accounts are right, and their memory returns.
+
+use ringway_queue::Store;
+
+use super::*;
+use crate::support::{weigh, written_bytes};
+
+const MESSAGES: u32 = 6_000;
+const SHAPES: [&str; 7] = ["plain", "keys", "one key", "tenants", "ids", "dedup", "delays"];
+
+fn fill(shape: &str) -> Shop {
+    let options = QueueOptions { dedup_ms: 3_600_000, ..QueueOptions::default() };
+    let mut shop = Shop::with("", options);
+    for number in 0..MESSAGES {
+        let name = format!("customer-{number}");
+        let attribute = match shape {
+            "keys" => Some(Attribute::Key(name.as_bytes())),
+            "one key" => Some(Attribute::Key(b"customer")),
+            "tenants" => Some(tenant(&name)),
+            "ids" => Some(id(&name)),
+            "dedup" => Some(Attribute::DeduplicationId(name.as_bytes())),
+            "delays" => Some(Attribute::DelayMs(3_600_000 + u64::from(number))),
+            _ => None,
+        };
+        shop.put(&"x".repeat(number as usize * 7 % 200), attribute.as_slice(), 1).unwrap();
+    }
+    shop
+}
+
+fn follower(shop: &mut Shop) -> Store {
+    shop.stage.store.append_changes(&mut shop.log);
+    let mut follower = Stage::durable().store;
+    follower.keep_outlines();
+    follower.apply(&shop.log).unwrap();
+    follower
+}
+
+#[test]
+fn the_accounts_fit_the_allocator_and_the_checkpoint() {
+    for shape in SHAPES {
+        println!("{shape}");
+        let mut shop = fill(shape);
+        let written = written_bytes(&follower(&mut shop));
+        shop.stage.store.check_checkpoint(written);
+        // Of three messages, one waits for a retry, one stays leased, and one leaves a gap.
+        for _ in 0..MESSAGES / 4 {
+            let (lease, messages) = shop.stage.take(shop.queue, 3);
+            if messages.len() < 3 {
+                break;
+            }
+            shop.nack(lease, 60_000);
+            shop.ack(lease, 2);
+        }
+        let mut follower = follower(&mut shop);
+        shop.stage.store.check_checkpoint(written_bytes(&follower));
+        follower.check_checkpoint(written_bytes(&follower));
+        shop.stage.store.check_memory(weigh);
+        follower.check_memory(weigh);
+    }
+}
+
+#[test]
+fn a_burst_leaves_little_memory_even_if_a_message_stays() {
+    for shape in ["plain", "keys", "tenants", "ids"] {
+        let mut shop = fill(shape);
+        let leases = Vec::from_iter((0..MESSAGES / 4).map(|_| shop.stage.take(shop.queue, 4).0));
+        shop.stage.ack(shop.queue, leases[0], &[(1, 3)]);
+        leases[1..].iter().for_each(|lease| _ = shop.stage.ack(shop.queue, *lease, &[(0, 4)]));
+        shop.stage.store.append_changes(&mut shop.log);
+        shop.stage.store.expire(shop.stage.now);
+        shop.stage.store.tidy_all();
+        let bytes = shop.stage.store.memory_bytes();
+        assert!(bytes < 128 << 10, "{shape}: {bytes} bytes stay");
+        shop.ack(leases[0], 0);
+        assert_eq!(shop.put("next", &[tenant("t"), Attribute::Key(b"k")], 1), Ok(1));
+        assert_eq!(shop.take(9).1, "next");
+        shop.stage.store.check_memory(weigh);
+    }
+}
