@@ -22,8 +22,8 @@ impl<W: World> Shard<W> {
         self.performer.stores.iter().for_each(|store| store.check_invariants());
     }
 
-    /// Panics unless the accounts fit a checkpoint that was just written. Returns false if the shard
-    /// has later changes, so that nothing can be compared.
+    /// Panics unless the accounts fit a checkpoint that was just written. Returns false if the
+    /// shard has later changes, so that nothing can be compared.
     pub fn check_checkpoint(&mut self, checkpoint: &Checkpoint) -> bool {
         let (is_writing, stores) = (self.waits_for_disk(), &mut self.performer.stores);
         if is_writing || stores.journal().committed() != stores.journal().appended() {

@@ -27,7 +27,11 @@ impl Store {
         for queue in self.catalog.slots_from(from).take(SLOTS_PER_PAGE_MAX).flatten() {
             let (owned, account) = (measure(queue, &self.workflows), &queue.account);
             let stored = if self.is_recorded(queue.id) { queue.logs.used_bytes() } else { 0 };
-            page.all.disk_bytes += stored;
+            let flow =
+                self.workflows.all.get(&(queue.id.slot() as u32)).map(|it| it.workflow.history());
+            let histories = flow.into_iter().chain(queue.known_jobs().map(|jobs| jobs.history()));
+            let records = Bytes::new(0, histories.map(|size| size.stored as u64).sum());
+            page.all.disk_bytes += stored + used(records).disk_bytes;
             let kinds = [
                 ("payloads", Used::new(account.payload_bytes, stored)),
                 ("messages", used(account.messages + owned.positions)),
@@ -36,7 +40,7 @@ impl Store {
                 ("keys", used(owned.keys)),
                 ("deduplication", used(owned.dedup)),
                 ("jobs", used(owned.jobs)),
-                ("history", used(owned.history)),
+                ("history", used(owned.history + records)),
                 ("definitions", used(owned.definition)),
             ];
             let name = queue.name.as_str();

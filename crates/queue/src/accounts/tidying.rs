@@ -4,6 +4,7 @@
 
 use crate::containers::slab::is_spare;
 use crate::limits::COUNTED_PER_CALL_MAX;
+use crate::log::Log;
 use crate::log::compaction::FEW_MESSAGES_MAX;
 use crate::store::Store;
 
@@ -12,6 +13,8 @@ use crate::store::Store;
 pub(crate) const TIDYINGS: u8 = 3;
 /// A queue that is in use keeps the room for the puts of so many seconds.
 const KEPT_SECONDS: u64 = 10;
+/// With so few puts in that time, it needs no large segments.
+const SLOW_PUTS_MAX: u64 = 256;
 /// Slots of the catalog that are passed in the time in which one object is counted.
 const SLOTS_PER_OBJECT: usize = 8;
 
@@ -52,10 +55,15 @@ impl Store {
             let is_idle = now_ns.saturating_sub(queue.used_ns) >= idle_ns;
             let soon = if is_idle { 0 } else { 1 + KEPT_SECONDS * queue.puts.per_second(now_ns) };
             let is_too_large = |slots, entries: usize| is_spare(slots, entries + soon as usize);
-            if queue.has_spare(now_ns, is_idle, is_too_large) {
+            let compacts = soon <= SLOW_PUTS_MAX && queue.logs.iter().any(Log::has_spare);
+            if compacts || queue.has_spare(now_ns, is_idle, is_too_large) {
                 let queue = self.catalog.at_mut(queue.id.slot() as u32);
                 work += SLOTS_PER_OBJECT + queue.logs.live() as usize;
                 queue.shrink_tables(&mut self.segments, &mut self.discarded, is_too_large);
+                for log in queue.logs.iter_mut().filter(|log| compacts && log.has_spare()) {
+                    log.free_spare(&mut self.segments);
+                    work += SLOTS_PER_OBJECT * COUNTED_PER_CALL_MAX / 2;
+                }
                 if is_idle {
                     queue.free_buffers(&mut self.wheel);
                 }

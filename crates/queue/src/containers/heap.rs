@@ -59,12 +59,6 @@ impl<T: Heap, const N: usize> Heap for [T; N] {
     }
 }
 
-impl<T: Heap> Heap for std::cell::RefCell<T> {
-    fn heap_bytes(&self) -> usize {
-        self.borrow().heap_bytes()
-    }
-}
-
 impl<T> Heap for Vec<T> {
     fn heap_bytes(&self) -> usize {
         self.capacity() * size_of::<T>()

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use super::Log;
 use super::logs::{Logs, SCHEDULED, priority_of};
 use super::segment::{Amount, Place, Segment};
-use super::segments::Segments;
+use super::segments::{Segments, segment_bytes};
 use crate::containers::heap::heap;
 use crate::containers::slab::NIL;
 
@@ -132,6 +132,21 @@ impl Log {
                 break;
             }
         }
+    }
+
+    /// Returns true if the log holds far more than one with small segments would.
+    pub fn has_spare(&self) -> bool {
+        let of_use = self.live_bytes + self.kept.as_ref().map_or(0, |kept| kept.amount.bytes);
+        self.held_bytes > 4 * of_use.max(segment_bytes()[0] as u64)
+    }
+
+    /// Compacts the large segments in which a burst has left a few messages.
+    pub fn free_spare(&mut self, segments: &mut Segments) {
+        let tail = segments.slots.get(self.tail);
+        if tail.is_some_and(|it| it.is_sparse() && it.live + it.kept > 0) {
+            self.close_if_tail(segments, self.tail);
+        }
+        (0..COMPACTIONS_PER_CALL_MAX).for_each(|_| _ = self.compact_one(segments));
     }
 
     /// Closes the tail, so that it can be compacted like any other segment. Returns false if too

@@ -132,6 +132,7 @@ impl Store {
         // The limits of a queue in memory are never lifted.
         if !queue.options.level.is_memory() && !queue.has_chosen_limits {
             queue.has_chosen_limits = true;
+            queue.known_rare().iter().for_each(|rare| rare.settings_bytes.set(None));
             self.record_settings(id.slot() as u32);
         }
         Ok(())

@@ -24,6 +24,8 @@ const DONE_BYTES: u64 = 20;
 const READY_BYTES: u64 = 28;
 const PACED_BYTES: u64 = 23;
 const BOUND_BYTES: u64 = 17;
+/// Bytes of the change `Settings` that only says that the limits were chosen.
+const CHOSEN_LIMITS_BYTES: u64 = 49;
 /// A restored log begins with so many smaller segments at most, each with so many bytes of changes.
 const FIRST_SEGMENTS: u64 = 8;
 const SEGMENT_BYTES: u64 = 64;
@@ -119,7 +121,8 @@ impl Queue {
             + self.groups.heap_bytes();
         let logs = self.logs.iter().count() as u64;
         let checkpoint = DECLARED_BYTES + name as u64 + PAUSED_BYTES + CONTINUED_BYTES * logs;
-        owned.definition = Bytes::new(memory, checkpoint);
+        let chosen = if self.has_chosen_limits { CHOSEN_LIMITS_BYTES } else { 0 };
+        owned.definition = Bytes::new(memory, checkpoint + chosen);
         owned.definition +=
             self.known_rare().map(|rare| self.settings_bytes(rare)).unwrap_or_default();
         owned.keys.memory = self.keys.heap_bytes() as u64;
@@ -177,7 +180,7 @@ impl Queue {
     fn measure_settings(&self, Rare { known_to_plane: plane, featured, .. }: &Rare) -> Bytes {
         let mut json = Vec::new();
         let Ok(()) = self.write_features(|change| {
-            change.encode(&mut json);
+            featured.iter().for_each(|_| change.encode(&mut json));
             Ok::<_, std::convert::Infallible>(())
         });
         let tables =

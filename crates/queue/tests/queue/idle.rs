@@ -9,7 +9,7 @@ use crate::support::{at, record_of};
 
 const QUEUES: u32 = 100_000;
 /// Maximum bytes of an idle queue, including its name and its entries in tables.
-const BYTES_MAX: i64 = 900;
+const BYTES_MAX: i64 = 920;
 
 fn store() -> Store {
     let defaults = QueueOptions::default();

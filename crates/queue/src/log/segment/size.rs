@@ -43,7 +43,9 @@ pub(crate) struct RowReader {
 }
 
 heap!(RowReader: stub, before);
-heap!(Segment: memory, marks, done, finished, stamps, keys, named, moves, outline, windows, origins);
+heap!(
+    Segment: memory, marks, done, finished, stamps, keys, named, moves, outline, windows, origins
+);
 
 impl Segment {
     /// Returns true if the segment is part of a log.

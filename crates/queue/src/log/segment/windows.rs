@@ -6,7 +6,7 @@ use std::ops::Range;
 use ringway_memory::{PinnedSlice, SegmentMemory};
 
 use super::moves::Moves;
-use crate::containers::heap::heap;
+use crate::containers::heap::{Heap, heap};
 
 /// The loaded records of a range of messages, without those that were erased before.
 #[derive(Debug)]
@@ -177,7 +177,14 @@ impl Windows {
     }
 }
 
-heap!(Windows: loaded, wanted; each loaded);
+impl Heap for Windows {
+    fn heap_bytes(&self) -> usize {
+        // Wants change unnoticed. They are few, and become loaded windows within moments.
+        let wanted = size_of::<Wanted>() * self.loaded.capacity().max(4);
+        wanted + self.loaded.heap_bytes() + self.loaded.iter().map(Heap::heap_bytes).sum::<usize>()
+    }
+}
+
 heap!(Window: moves, memory);
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Large states of each kind: their accounts are right, and their memory returns.
 
+use ringway_jobs::words::Rule;
 use ringway_queue::Store;
 
 use super::*;
@@ -9,7 +10,8 @@ const MESSAGES: u32 = 6_000;
 const SHAPES: [&str; 7] = ["plain", "keys", "one key", "tenants", "ids", "dedup", "delays"];
 
 fn fill(shape: &str) -> Shop {
-    let options = QueueOptions { dedup_ms: 3_600_000, ..QueueOptions::default() };
+    let options =
+        QueueOptions { dedup_ms: 3_600_000, lease_ms: 3_600_000, ..QueueOptions::default() };
     let mut shop = Shop::with("", options);
     for number in 0..MESSAGES {
         let name = format!("customer-{number}");
@@ -40,6 +42,9 @@ fn the_accounts_fit_the_allocator_and_the_checkpoint() {
     for shape in SHAPES {
         println!("{shape}");
         let mut shop = fill(shape);
+        let (name, cron, payload) = ("h".into(), "0 * * * *".into(), Some("x".repeat(10_000)));
+        let rule = Rule { name, cron, payload, ..Rule::default() };
+        shop.stage.store.set_schedule(shop.queue, (&rule, None), shop.stage.now).unwrap();
         let written = written_bytes(&follower(&mut shop));
         shop.stage.store.check_checkpoint(written);
         // Of three messages, one waits for a retry, one stays leased, and one leaves a gap.
@@ -64,14 +69,20 @@ fn a_burst_leaves_little_memory_even_if_a_message_stays() {
     for shape in ["plain", "keys", "tenants", "ids"] {
         let mut shop = fill(shape);
         let leases = Vec::from_iter((0..MESSAGES / 4).map(|_| shop.stage.take(shop.queue, 4).0));
+        // This one stays in the last and largest segment.
+        shop.put("last", &[], 1).unwrap();
         shop.stage.ack(shop.queue, leases[0], &[(1, 3)]);
         leases[1..].iter().for_each(|lease| _ = shop.stage.ack(shop.queue, *lease, &[(0, 4)]));
         shop.stage.store.append_changes(&mut shop.log);
-        shop.stage.store.expire(shop.stage.now);
+        for _ in 0..50 {
+            shop.stage.now.ns += 1_000_000_000;
+            shop.stage.store.expire(shop.stage.now);
+        }
         shop.stage.store.tidy_all();
         let bytes = shop.stage.store.memory_bytes();
         assert!(bytes < 128 << 10, "{shape}: {bytes} bytes stay");
         shop.ack(leases[0], 0);
+        assert_eq!(shop.take(9).1, "last");
         assert_eq!(shop.put("next", &[tenant("t"), Attribute::Key(b"k")], 1), Ok(1));
         assert_eq!(shop.take(9).1, "next");
         shop.stage.store.check_memory(weigh);

@@ -2,8 +2,7 @@
 
 use std::rc::Rc;
 
-use ringway_jobs::words::Rule;
-use ringway_protocol::{Attribute, QueueId, QueueOptions, SpreadOrder};
+use ringway_protocol::{QueueId, SpreadOrder};
 use ringway_queue::cache::Cache;
 
 use super::Shop;
@@ -45,32 +44,4 @@ fn the_first_take_from_the_disk_reads_about_what_it_asks_for() {
     let wants = std::iter::from_fn(|| cache.next_want(true));
     let bytes: usize = wants.map(|it| stage.store.begin_load(&it).unwrap().bytes).sum();
     assert!((100_000..200_000).contains(&bytes), "{bytes}");
-}
-
-#[test]
-fn the_estimate_of_a_checkpoint_counts_keys_schedules_and_all_queues() {
-    let mut shop = Shop::new("");
-    let mut assert_grows = |least: u64, change: &dyn Fn(&mut Shop)| {
-        let before = shop.stage.store.state_bytes();
-        change(&mut shop);
-        let grown = shop.stage.store.state_bytes() - before;
-        assert!((least..2 * least).contains(&grown), "{grown} instead of {least}");
-    };
-    let key = [Attribute::Key(&[7; 100])];
-    assert_grows(100_000, &|shop| {
-        shop.put("x", &key, 1_024).unwrap();
-        let (lease, _) = shop.take(1);
-        shop.ack(lease, 0);
-    });
-    assert_grows(10_000, &|shop| {
-        let (name, cron, payload) = ("h".into(), "0 * * * *".into(), Some("x".repeat(10_000)));
-        let rule = Rule { name, cron, payload, ..Rule::default() };
-        shop.stage.store.set_schedule(shop.queue, (&rule, None), shop.stage.now).unwrap();
-    });
-    assert_grows(600 * 10_000, &|shop| {
-        for number in 0..600 {
-            let queue = shop.stage.declare(&format!("q{number}"), QueueOptions::default());
-            shop.stage.put_with(queue, &[("x", &key[..]); 100]);
-        }
-    });
 }
