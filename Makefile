@@ -16,7 +16,7 @@ RINGWAY ?= cargo run --release --package ringway --
 ARGS ?=
 # The simulator's seed: one alone, or how many from 1 on.
 SEED ?=
-SEEDS ?= 100
+SEEDS ?= $(if $(filter --year,$(ARGS)),2,100)
 # How long a soak or chaos takes.
 DURATION ?= 10m
 # Inputs of each fuzz target.

@@ -27,14 +27,13 @@ while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
     loads) tests program random_loads replaces_a_lost_connection ;;
     idle) tests program an_idle_connection --show-output ;;
     loom) tests ring_models --show-output ;;
-    model)
-        tests queue the_store_agrees_with_the_model fairness::
-        PROPTEST_CASES=10 tests queue compaction_changes_only
-        ;;
+    model) tests queue the_store_agrees_with_the_model fairness::
+        PROPTEST_CASES=10 tests queue compaction_changes_only ;;
     hosts) SEEDS=$CLUSTERS tests simulation clusters_keep real_shards ;;
     sim) "$simulator" --seed "$SEED" --seeds "$SEEDS" ;;
     backlogs) "$simulator" --seed "$SEED" --seeds $((SEEDS / 4)) --backlog ;;
     swarm | compare) "$simulator" --seed "$SEED" --seeds "$SEEDS" "--$1" ;;
+    year) "$simulator" --seed "$SEED" --seeds 2 --year ;;
     long-planes) NIGHT=yes tests planes ;;
     long-hosts) (unset SEED SEEDS; NIGHT=yes tests simulation) ;;
     long-tests) (unset SEED SEEDS; NIGHT=yes scripts/tests.sh $(grep -v '#' tests/at-night.txt)) ;;

@@ -40,7 +40,8 @@ pub struct Recipe {
 /// The server and the way to it.
 pub struct Ground {
     recipe: Recipe,
-    address: SocketAddr,
+    /// The address of the server itself.
+    pub address: SocketAddr,
     /// Whether the server stores its queues, so that the next one has them.
     pub stores: bool,
     /// The way that clients take.

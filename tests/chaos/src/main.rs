@@ -13,6 +13,7 @@
 //! | `storage`, `backlog` | the disk, the memory and the backlog of a run, and what they cost |
 //! | `cluster` | rounds with a cluster in place of the server |
 //! | `application` | rounds with pools, calls and workflows in place of those clients |
+//! | `year` | a compressed year of a shop in place of the rounds |
 //! | `member` | a client's process, from inside and from outside |
 //! | `tally`, `recovery`, `report` | figures, causes and the verdict |
 
@@ -29,6 +30,7 @@ mod round;
 mod server;
 mod storage;
 mod tally;
+mod year;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -165,6 +167,13 @@ struct Settings {
     /// Give the application's pools all permissions, as those of older versions need
     #[arg(long, requires = "application")]
     trusted_pools: bool,
+    /// Play a year of a shop within --duration, and compare its last month with the second. The
+    /// server restarts each week with an odd seed, and never with an even one
+    #[arg(long, conflicts_with_all = ["application", "hosts", "data", "backlog", "only", "plant"])]
+    year: bool,
+    /// The orders of that shop in a second. The memory and the disk follow from them
+    #[arg(long, requires = "year", default_value_t = 200)]
+    orders: u64,
     /// Harm a message at the end of each round, which must be found
     #[arg(long, hide = true)]
     plant: Option<Plant>,
@@ -208,7 +217,7 @@ fn main() -> ExitCode {
     if let Err(sentence) = run(&settings, seed, data, &mut report) {
         report.violations.push(sentence);
     }
-    print!("{report}");
+    print!("{}", if settings.year { report.verdict() } else { report.to_string() });
     if report.violations.is_empty() || settings.plant.is_some() || settings.hosts > 1 {
         // It is missing if no server has stored anything there.
         let _ = fs::remove_dir_all(&temporary);
@@ -233,6 +242,9 @@ fn run(settings: &Settings, seed: u64, data: &Path, report: &mut Report) -> Resu
     };
     if settings.application {
         return application::run((settings, program, seed), data, &interrupted, report);
+    }
+    if settings.year {
+        return year::run(settings, program, seed, data, &interrupted);
     }
     let storage = Storage::draw(settings, seed);
     let mut more = [&["--heartbeat=1s".to_owned()], &settings.serve[..]].concat();

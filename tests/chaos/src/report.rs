@@ -54,6 +54,14 @@ impl Report {
         format!("seed {}, commit {commit}, {kernel}", self.seed)
     }
 
+    /// The last lines of the report.
+    pub fn verdict(&self) -> String {
+        if self.violations.is_empty() {
+            return "verdict: good; nothing lost, no duplicate without a cause\n".to_owned();
+        }
+        format!("verdict: violated\n  {}\n", self.violations.join("\n  "))
+    }
+
     /// Takes a round in, and says in a line what it was like.
     pub fn add(&mut self, number: u64, outcome: Outcome) -> String {
         let Outcome { tally, recoveries, violations, kept } = outcome;
@@ -92,11 +100,7 @@ impl fmt::Display for Report {
         for (cause, times) in again {
             writeln!(f, "  {cause}: {times}")?;
         }
-        if self.violations.is_empty() {
-            return writeln!(f, "verdict: good; nothing lost, no duplicate without a cause");
-        }
-        writeln!(f, "verdict: violated")?;
-        self.violations.iter().try_for_each(|sentence| writeln!(f, "  {sentence}"))
+        f.write_str(&self.verdict())
     }
 }
 

@@ -186,7 +186,7 @@ impl Server {
     }
 
     /// The so many-th word after a name in a file of `/proc`, which is a number.
-    fn number(&self, file: &str, name: &str, nth: usize) -> Result<u64, String> {
+    pub fn number(&self, file: &str, name: &str, nth: usize) -> Result<u64, String> {
         let path = format!("/proc/{}/{file}", self.child.id());
         let text = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
         let rest = text.lines().find_map(|line| line.strip_prefix(name));

@@ -8,7 +8,8 @@
 //! that knows the shards themselves. They can also run on a [`cluster`].
 //!
 //! A swarm seed has only a few features. [`reach`] judges which fast paths such seeds have used in
-//! which states, and [`compare`] runs one with and without these paths.
+//! which states, and [`compare`] runs one with and without these paths. [`year`] lets a plane
+//! age.
 
 mod backlog;
 pub mod canary;
@@ -24,3 +25,4 @@ pub mod shards_under_test;
 mod swarm;
 pub mod trace;
 pub mod world;
+pub mod year;

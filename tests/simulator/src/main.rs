@@ -1,14 +1,21 @@
 //! `ringway-sim`: runs seeds of the simulator and says what it found.
 
+use std::alloc::System;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
 use clap::Parser;
 use ringway_shards::queue::trials::Reached;
+use ringway_shop::{Mistake, Year};
 use ringway_simulator::canary::Canary;
 use ringway_simulator::compare::compare;
 use ringway_simulator::reach;
 use ringway_simulator::run::{Options, STEPS_DEFAULT, expects_panic, run};
+use ringway_simulator::year;
+use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
+
+#[global_allocator]
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Runs Ringway's shards in a simulated world; everything follows from the seed.
 #[derive(Parser, Debug)]
@@ -48,6 +55,21 @@ struct Arguments {
     /// Runs such seeds with and without fast paths, and compares the results.
     #[arg(long, conflicts_with_all = ["canary", "backlog", "workflows", "data", "swarm"])]
     compare: bool,
+    /// Plays a year of a shop, and compares its last month with the second. The server restarts
+    /// each week with an odd seed, and never with an even one.
+    #[arg(long, conflicts_with_all = ["canary", "backlog", "swarm", "compare", "steps", "trace"])]
+    year: bool,
+    /// The weeks of its months. A week has six days.
+    #[arg(long, requires = "year", default_value_t = 5)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    weeks: u64,
+    /// Its orders of a day. The memory and the disk follow from them.
+    #[arg(long, requires = "year", default_value_t = 400)]
+    #[arg(value_parser = clap::value_parser!(u64).range(40..))]
+    orders: u64,
+    /// Lets the shop make a mistake, which must make the year fail.
+    #[arg(long, requires = "year", value_parser = ["leak", "loss"])]
+    mistake: Option<String>,
     /// Goes on after a seed has failed.
     #[arg(long)]
     keep_going: bool,
@@ -67,6 +89,9 @@ fn canary(word: &str) -> Result<Canary, String> {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if arguments.year {
+        return play_years(&arguments);
+    }
     let Arguments { seed, seeds, steps, shards, canary, trace, workflows, data, backlog, .. } =
         arguments;
     let (swarm, run) = (arguments.swarm, if arguments.compare { compare } else { run });
@@ -129,6 +154,28 @@ fn main() -> ExitCode {
         seed.saturating_add(seeds - 1)
     );
     ExitCode::SUCCESS
+}
+
+fn play_years(arguments: &Arguments) -> ExitCode {
+    let Arguments { seed, seeds, shards, weeks, orders, keep_going, ref mistake, .. } = *arguments;
+    let mistake =
+        mistake.as_ref().map(|it| if it == "leak" { Mistake::Leak } else { Mistake::Loss });
+    let heap_bytes = || {
+        let stats = ALLOCATOR.stats();
+        stats.bytes_allocated.saturating_sub(stats.bytes_deallocated) as u64
+    };
+    let mut status = ExitCode::SUCCESS;
+    for seed in seed..seed.saturating_add(seeds) {
+        let year = Year { seed, weeks, day_ms: 86_400_000, orders, is_noisy: false, mistake };
+        if let Err(why) = year::play(year, shards.map(usize::from), heap_bytes) {
+            println!("seed {seed} FAILED: {why}");
+            status = ExitCode::FAILURE;
+            if !keep_going {
+                break;
+            }
+        }
+    }
+    status
 }
 
 /// What a command prints, or that it is not known.

@@ -27,7 +27,7 @@ use ringway_shards::world::PeerEnd;
 pub(crate) use kernel::{Posted, Work};
 
 /// Bytes that the plane may use, by the account of this world.
-pub(crate) const MEMORY_BYTES: u64 = 100 << 20;
+const MEMORY_BYTES: u64 = 100 << 20;
 /// Connections that can wait at a listener to be accepted.
 const BACKLOG_MAX: usize = 16;
 
@@ -52,6 +52,9 @@ pub struct Network {
     kernels: Vec<Kernel>,
     /// What the shards store.
     pub(crate) disk: SimDisk,
+    /// The memory budget of the plane, and its use if that is measured.
+    pub(crate) budget_bytes: u64,
+    pub(crate) used_bytes: Option<u64>,
     trace: Trace,
     tally: BTreeMap<&'static str, u64>,
 }
@@ -106,6 +109,8 @@ impl Network {
             listeners: vec![VecDeque::new(); listeners],
             kernels,
             disk,
+            budget_bytes: MEMORY_BYTES,
+            used_bytes: None,
             trace,
             tally: BTreeMap::new(),
         }
@@ -337,6 +342,13 @@ impl Network {
             !connection.client_open && !matches!(connection.server, ServerEnd::Closed)
         };
         self.connections.iter().any(abandoned)
+    }
+
+    /// Frees all connections if the server has closed them. Their numbers are then used again.
+    pub(crate) fn forget_connections(&mut self) {
+        if self.open_sockets().is_empty() {
+            self.connections.clear();
+        }
     }
 
     /// The plane goes down: it may close every connection.

@@ -27,7 +27,7 @@ use ringway_shards::users::{Permissions, Registry, Scope, User, hash};
 
 use crate::canary::Canary;
 use crate::cluster::{Cluster, Lead};
-use crate::network::{MEMORY_BYTES, Network};
+use crate::network::Network;
 use crate::world::SimWorld;
 pub use data::Data;
 
@@ -169,6 +169,11 @@ impl ShardsUnderTest {
         !matches!(self.storage, Storage::Memory)
     }
 
+    /// Returns the data directory, if they have one.
+    pub(crate) fn directory(&mut self) -> Option<&mut Data> {
+        if let Storage::Data(data) = &mut self.storage { Some(data) } else { None }
+    }
+
     /// Returns the cluster, if they run on one.
     pub fn cluster(&mut self) -> Option<&mut dyn Cluster> {
         if let Storage::Cluster(cluster) = &mut self.storage { Some(&mut **cluster) } else { None }
@@ -188,7 +193,7 @@ impl ShardsUnderTest {
         }
         let stats: Arc<[ShardStats]> = (0..count).map(|_| ShardStats::default()).collect();
         let users = users(self.network.borrow().token(), count);
-        let budget = Arc::new(Budget::new(MEMORY_BYTES));
+        let budget = Arc::new(Budget::new(self.network.borrow().budget_bytes));
         for (number, handoffs) in Handoffs::connect(count).into_iter().enumerate() {
             let mut listeners = vec![number];
             if number == 0 {

@@ -11,7 +11,7 @@ use ringway_shards::limits::COMPLETIONS_PER_TURN_MAX;
 use ringway_shards::world::{BufferSize, Completion, Outgoing, Token};
 
 use super::buffers::Buffers;
-use super::{MEMORY_BYTES, Network, ServerEnd};
+use super::{Network, ServerEnd};
 use crate::canary::Canary;
 use crate::faults::Faults;
 use ringway_checker::clients::ClientSide;
@@ -227,11 +227,11 @@ impl Network {
         self.strikes(self.faults.slow_turn, "slow turns")
     }
 
-    /// How much of [`MEMORY_BYTES`] the plane uses: next to nothing, or any part for a moment.
+    /// How much of its budget the plane uses: next to nothing, or any part for a moment.
     pub(crate) fn memory_bytes(&mut self) -> u64 {
         let short = self.strikes(self.faults.short_memory, "short memory");
         let percent = if short { self.chance.below(100) as u64 } else { 1 };
-        MEMORY_BYTES / 100 * percent
+        self.used_bytes.unwrap_or(self.budget_bytes / 100 * percent)
     }
 
     /// The shard has seen the end of an operation.

@@ -41,6 +41,8 @@ pub struct Data {
     seed: u64,
     chance: Chance,
     visits_per_step: u32,
+    /// Whether the next visit is a step, in a run that is long enough for the real pauses.
+    pub(crate) is_step_due: Option<bool>,
     open: Option<Open>,
 }
 
@@ -57,7 +59,14 @@ impl Data {
         let memory = Path::new("/dev/shm");
         let path = if memory.is_dir() { tempdir_in(memory) } else { tempdir() };
         let path = path.expect("there is room for a folder");
-        Self { path, seed, chance: Chance::new(seed), visits_per_step: VISITS_PER_STEP, open: None }
+        Self {
+            path,
+            seed,
+            chance: Chance::new(seed),
+            visits_per_step: VISITS_PER_STEP,
+            is_step_due: None,
+            open: None,
+        }
     }
 
     /// Returns its path.
@@ -113,14 +122,15 @@ impl Data {
     /// Prepares log files, and sometimes writes a checkpoint and frees files. Returns true if the
     /// power has failed in the middle of that.
     pub fn tend(&mut self, network: &RefCell<Network>) -> bool {
-        let Self { path, chance, visits_per_step, open: Some(open), .. } = self else {
+        let Self { path, chance, visits_per_step, is_step_due, open: Some(open), .. } = self else {
             return false;
         };
         let (path, network) = (path.path(), &mut *network.borrow_mut());
         assert!(!open.archive.is_damaged(), "stored payloads are damaged");
         open.preparing.step();
+        let is_due = is_step_due.unwrap_or_else(|| chance.once_in(*visits_per_step));
         // A failed write ends the process before its threads do more.
-        if !chance.once_in(*visits_per_step) || network.disk.has_failed() {
+        if !is_due || network.disk.has_failed() {
             return false;
         }
         let canary = network.canary();

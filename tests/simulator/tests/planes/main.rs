@@ -9,3 +9,4 @@ mod rules;
 mod seeds;
 mod stepped;
 mod swarm;
+mod year;
