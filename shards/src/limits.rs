@@ -298,6 +298,10 @@ pub(crate) const SHED_DEDUP_PERCENT: u64 = 70;
 pub(crate) const LARGE_DEDUP_DIVISOR: u64 = 1_024;
 /// Bytes by which the process must have grown, so that an idle shard lets the allocator release.
 pub(crate) const RELEASED_BYTES_MIN: u64 = 1 << 20;
+/// Nanoseconds after which a quiet shard frees its spare buffers, as an idle one does.
+pub(crate) const QUIET_NS: u64 = 20_000_000_000;
+/// Bytes of traffic in that time up to which a shard is quiet.
+pub(crate) const QUIET_BYTES_MAX: u64 = 256 << 10;
 /// Usage in percent of the memory budget at which all puts are refused.
 pub const SHED_PUTS_PERCENT: u64 = 90;
 /// Usage in percent of the memory budget at which new connections are refused.

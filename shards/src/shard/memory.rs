@@ -4,9 +4,9 @@ use ringway_protocol::{Code, Rejection};
 
 use super::Shard;
 use crate::limits::{
-    MEMORY_LOOK_NS, RELEASED_BYTES_MIN, RESERVE_LOOK_NS, RETRIES_PERCENT, SCARCE_PERCENT,
-    SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES, UNFINISHED_BYTES_MIN,
-    UNFINISHED_PERCENT,
+    MEMORY_LOOK_NS, QUIET_BYTES_MAX, QUIET_NS, RELEASED_BYTES_MIN, RESERVE_LOOK_NS,
+    RETRIES_PERCENT, SCARCE_PERCENT, SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
+    UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
 };
 use crate::queue::RetryRoom;
 use crate::queue::stores::Scarce;
@@ -26,6 +26,8 @@ pub(super) struct Counted {
     dedup_bytes: u64,
     /// The lowest memory of the process since the idle shard has released free memory.
     lowest_bytes: Option<u64>,
+    /// When the shard last judged whether it is quiet, and its traffic until then.
+    traffic: Option<(u64, u64)>,
 }
 
 impl<W: World> Shard<W> {
@@ -95,14 +97,27 @@ impl<W: World> Shard<W> {
             config.budget.count_dedup(&mut counted.dedup_bytes, performer.stores.dedup_bytes());
         performer.sheds_dedup = used > SHED_DEDUP_PERCENT * percent && dedup > used / 2;
         let lowest = counted.lowest_bytes.insert(counted.lowest_bytes.unwrap_or(used).min(used));
-        if is_idle {
-            let has_grown = used > *lowest + RELEASED_BYTES_MIN;
+        let has_grown = used > *lowest + RELEASED_BYTES_MIN;
+        if self.ends_quiet_period() || is_idle {
             self.release_buffers();
             if has_grown {
                 self.counted.lowest_bytes = None;
                 self.world.release_free_memory();
             }
         }
+    }
+
+    /// Returns true once after each period with little traffic. A shard with a schedule or a
+    /// health check is never idle, and would keep the buffers of its largest burst.
+    fn ends_quiet_period(&mut self) -> bool {
+        // The messages of lanes and of other shards pass no socket here.
+        const MESSAGE_BYTES: u64 = 64;
+        let (now_ns, stats) = (self.performer.now.ns, self.stats());
+        let messages = stats.puts.get() + stats.takes.get();
+        let bytes = stats.bytes_in.get() + stats.bytes_out.get() + MESSAGE_BYTES * messages;
+        let ended = self.counted.traffic.take_if(|(since_ns, _)| now_ns >= *since_ns + QUIET_NS);
+        self.counted.traffic.get_or_insert((now_ns, bytes));
+        ended.is_some_and(|(_, before)| bytes <= before + QUIET_BYTES_MAX)
     }
 
     /// Tells the stores how much room the retries of leased messages have.
