@@ -51,7 +51,9 @@ impl Sub for Size {
 /// Returns the memory of a B-tree with so many entries. A node has room for eleven, of which
 /// ascending keys leave six in use. Every seventh node also has twelve links.
 pub const fn tree_bytes<K, V>(entries: usize) -> usize {
-    entries.div_ceil(6) * (11 * (size_of::<K>() + size_of::<V>()) + 30)
+    let node_bytes = 11 * (size_of::<K>() + size_of::<V>()) + 30;
+    // The root has its links however few entries it has.
+    entries.div_ceil(6) * node_bytes + if entries > 10 { node_bytes + 96 } else { 0 }
 }
 
 impl Instance {

@@ -118,14 +118,14 @@ impl<W: World> Shard<W> {
             let others = handoffs.local().enumerate().filter(|it| it.1 != config.shard);
             others.for_each(|(index, _)| world.ring_doorbell(index));
         }
-        if rooms[0].lacking > 0 || performer.shed > Shed::Nothing {
+        if rooms[0].used > rooms[0].bytes / 3 * 2 || performer.shed > Shed::Nothing {
             stores.shrink_jobs((rooms[0].bytes / JOBS_DIVISOR) as usize / handoffs.local().len());
         }
         // The other shards have had the time of one look to report their history.
         if was_over && history.is_over {
             self.forget_history(levels);
         }
-        if may_pay(0) && self.config.budget.may_release(now_ns) {
+        if rooms[0].lacking > 0 && self.config.budget.may_release(now_ns) {
             self.world.release_free_memory();
         }
         self.report_forgotten(levels);

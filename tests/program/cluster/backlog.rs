@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::{Cluster, curl, until};
 use crate::command::{Server, run, without_settings};
+use crate::data::history::{check_history, fill_history};
 
 /// Messages that need three times the memory of a host.
 const MESSAGES: u32 = 12_000;
@@ -99,6 +100,24 @@ fn a_backlog_survives_its_leaders_and_frees_the_disks() {
     for host in 0..3 {
         until("the disk is freed", || bytes_in(&cluster.data(host)) < 12 * LOG_BYTES);
     }
+}
+
+#[test]
+fn history_reaches_a_new_leader_with_a_checkpoint() {
+    let mut cluster = Cluster::of(1, &[]);
+    let client = cluster.client();
+    fill_history(&client);
+    let queue = client.declare("backlog", None).expect("declared");
+    (0..300).for_each(|_| _ = client.put(queue, &[[7; 10_240]]).expect("put"));
+    until("a checkpoint has the history", || {
+        let Ok(snapshot) = Snapshot::open(cluster.data(0).as_ref()) else { return false };
+        snapshot.files().iter().filter(|it| it.is_read).map(|it| it.end).sum::<u64>() < 2 << 20
+    });
+    cluster.start(1);
+    cluster.ask(1, &format!("join {}", cluster.ip(0))).well();
+    let words = format!("lead {}", cluster.ip(1));
+    until("the host leads", || cluster.ask(1, &words).code == Some(0));
+    check_history(&cluster.client());
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn finish_next(client: &Client, queue: QueueId, outcome: &Outcome<'_>) {
 }
 
 /// Leaves a finished instance, a job that is done, and a dead one.
-pub(super) fn fill_history(client: &Client) {
+pub fn fill_history(client: &Client) {
     let (flow, queue) = (client.workflow("history"), tracked(client));
     flow.define(DEFINITION).expect("defined");
     flow.start("1", b"the input").expect("started");
@@ -41,7 +41,7 @@ pub(super) fn fill_history(client: &Client) {
     }
 }
 
-pub(super) fn check_history(client: &Client) {
+pub fn check_history(client: &Client) {
     let (flow, queue) = (client.workflow("history"), client.open("history").expect("stored"));
     assert!(!flow.start("1", b"").expect("it is known"));
     flow.signal("1", "ok", b"the signal").expect("a repeat succeeds");
@@ -109,13 +109,13 @@ fn history_in_memory_is_forgotten_oldest_first() {
     let client = server.client();
     let queue = tracked(&client);
     fill_history(&client);
-    client.put(queue, &["job"; 800]).expect("put");
-    (0..800).for_each(|_| finish_next(&client, queue, &Outcome::Done(&[7; 60_000])));
+    client.put(queue, &["job"; 650]).expect("put");
+    (0..650).for_each(|_| finish_next(&client, queue, &Outcome::Done(&[7; 60_000])));
     until("it is forgotten", || client.job(queue, "done").is_err());
     server.next_line_with("are forgotten early, because memory is short");
     let metrics = get(&server.address, "/metrics");
     let mut counts = metrics.lines().filter(|it| it.starts_with("ringway_history_forgotten_total"));
     assert!(counts.any(|line| !line.ends_with(" 0")));
-    client.job(queue, "@800").expect("the latest outcomes stay");
+    client.job(queue, "@650").expect("the latest outcomes stay");
     until("a put is accepted", || client.put(queue, &["job"]).is_ok());
 }

@@ -4,7 +4,7 @@ mod clocks;
 mod deleted;
 mod disks;
 mod full;
-mod history;
+pub mod history;
 mod killed;
 mod large;
 mod levels;

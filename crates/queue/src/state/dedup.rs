@@ -201,3 +201,46 @@ impl Batch {
 }
 
 heap!(Batch: digests, places);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::changes::Stretch;
+
+    /// Remembers an id, and the batch of a new producer.
+    fn remember(memory: &mut Memory, number: u64, now_ms: u64) {
+        let digest = memory.window.digest(&number.to_le_bytes());
+        assert!(memory.window.note(&[digest], now_ms));
+        memory.window.answer(1, number + number / 3, now_ms);
+        let answer = [Stretch { first_sequence: number, count: 1, what: 0 }];
+        memory.producers.record(number, 0, 1, &answer, now_ms);
+    }
+
+    #[test]
+    fn the_sizes_are_those_of_the_allocator_and_the_checkpoint_and_return() {
+        let options = QueueOptions { dedup_ms: 10_000, dedup_max: 50_000, ..Default::default() };
+        let mut memory = Memory::new(&options, 1);
+        let fill = || (0..10_000).for_each(|number| remember(&mut memory, number, number / 5));
+        let heap = allocation_counter::measure(fill).bytes_current as usize;
+        let (mut written, mut last_ms) = (Vec::new(), None);
+        let mut add = |ms, change: Change<'_>| {
+            if last_ms.replace(ms) != Some(ms) {
+                Change::Time { ns: 0, wall_ms: 0 }.encode(&mut written);
+            }
+            change.encode(&mut written);
+            Ok(())
+        };
+        memory.write(0, &mut add).unwrap();
+        let checkpoint = (memory.checkpoint_bytes() as usize, written.len());
+        for (account, real) in [(memory.heap_bytes(), heap), checkpoint] {
+            assert!((real..real + real / 16).contains(&account), "{account} for {real}");
+        }
+        remember(&mut memory, 10_000, 9_000);
+        while memory.forget_old(15_000) {}
+        assert!(memory.heap_bytes() < 48 << 10, "{}", memory.heap_bytes());
+        let digest = memory.window.digest(&10_000_u64.to_le_bytes());
+        assert_eq!(memory.window.find(digest, 15_000), Some(13_333));
+        let seen = memory.producers.look(10_000, 0, 1, 15_000, &mut Vec::new());
+        assert_eq!(seen, producers::Seen::Repeat);
+    }
+}

@@ -27,10 +27,11 @@ impl Workflow {
         let sets = [&self.due, &self.stuck, &self.watched, &self.withdrawing];
         let sets = sets.into_iter().chain(self.refused.values());
         let times = [&self.wakes, &self.alarms].into_iter().chain(&self.ended);
+        // An emptied tree keeps its root.
         (self.size + self.versions_size + self.packed.size()).heap
-            + tree_bytes::<Rc<str>, Instance>(self.instances.len())
-            + sets.map(|it| tree_bytes::<Rc<str>, ()>(it.len())).sum::<usize>()
-            + times.map(|it| tree_bytes::<Timed, ()>(it.len())).sum::<usize>()
+            + tree_bytes::<Rc<str>, Instance>(self.instances.len().max(1))
+            + sets.map(|it| tree_bytes::<Rc<str>, ()>(it.len().max(1))).sum::<usize>()
+            + times.map(|it| tree_bytes::<Timed, ()>(it.len().max(1))).sum::<usize>()
             + self.rebuffs.capacity() * size_of::<Send>()
             + self.awaited.heap_bytes()
     }

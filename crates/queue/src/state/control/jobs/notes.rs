@@ -105,7 +105,13 @@ impl Resident {
     }
 
     fn take(&mut self, id: u128) -> Option<Notes> {
-        self.all.remove(&id).inspect(|it| self.size = self.size - it.size())
+        let notes = self.all.remove(&id)?;
+        self.size = self.size - notes.size();
+        if self.all.is_empty() {
+            // An emptied tree would keep its root, which has a kilobyte.
+            self.all = BTreeMap::new();
+        }
+        Some(notes)
     }
 
     fn insert(&mut self, id: u128, notes: Notes) {
