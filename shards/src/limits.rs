@@ -84,6 +84,10 @@ pub const LARGE_CHECKPOINT_BYTES: u64 = 1 << 20;
 pub const ABSTRACTS_DIVISOR: u64 = 16;
 /// Bytes that they use at most. Beyond that, reading the log files adds little to applying them.
 pub const ABSTRACT_BYTES_MAX: usize = 64 << 20;
+/// The slices of a checkpoint's threads may always have this fraction of the memory budget.
+pub const SLICES_DIVISOR: u64 = 32;
+/// The least and the most bytes of that for one thread. Its buffers alone take the former.
+pub const SLICE_BYTES: [u64; 2] = [512 << 10, 32 << 20];
 /// Bytes of the memory budget for each shard from which on it reads and writes with huge pages.
 pub const HUGE_PAGES_FROM_BYTES: u64 = 128 << 20;
 /// Bytes of the payloads in one extent. Each extent needs about 130 bytes of memory.
@@ -337,6 +341,8 @@ pub const LARGE_QUEUE_DIVISOR: u64 = 32;
 pub const MEMORY_LOOK_NS: u64 = 5_000_000;
 /// Nanoseconds between two estimates of the memory that a checkpoint needs.
 pub const RESERVE_LOOK_NS: u64 = 20_000_000;
+/// That time is added again for so many queues, since each is visited.
+pub const RESERVE_LOOK_QUEUES: u64 = 2_048;
 
 /// Nanoseconds that an idle shard spins before it parks.
 pub const SPIN_NS_DEFAULT: u64 = 50_000;

@@ -19,7 +19,7 @@ use ringway_shards::storage::format::{FILE_HEADER_BYTES, FileKind};
 use ringway_shards::storage::groups::{self, Replicas};
 use ringway_shards::storage::recovery::{Progress, recover};
 use ringway_shards::storage::replicated::{CLUSTER, MEMBERS};
-use ringway_shards::storage::writer::{CheckpointWriter, Scratch};
+use ringway_shards::storage::writer::{CheckpointWriter, blocks_of};
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -212,18 +212,15 @@ impl Plan {
                 places[usize::from(partition)].push((entry, range));
             }
         }
-        let unfit = |why| {
-            damaged(file_of(&before.state), START, format!("the log does not continue it: {why}"))
-        };
-        let bytes =
-            before.state.bytes() + self.entries.iter().map(|it| it.bytes() as u64).sum::<u64>();
-        writer.add_restored(bytes, |partition| {
-            let mut scratch = Scratch::restore((&before.state, self.config()), partition)?;
+        let blocks = Vec::from_iter(places.iter().map(|it| blocks_of(it, |it| it.1.len())));
+        let counts = Vec::from_iter(blocks.iter().map(Vec::len));
+        let bytes = self.entries.iter().map(|it| it.bytes() as u64).sum();
+        writer.add_replayed((&before.state, self.config()), &counts, bytes, |at, block, out| {
             let mut buffer = Vec::new();
-            for (entry, range) in &places[usize::from(partition)] {
-                scratch.apply(entry.read_range(range.clone(), &mut buffer)?).map_err(unfit)?;
+            for (entry, range) in blocks[at][block] {
+                out.extend_from_slice(entry.read_range(range.clone(), &mut buffer)?);
             }
-            Ok(scratch)
+            Ok(())
         })
     }
 

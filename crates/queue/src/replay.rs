@@ -7,3 +7,4 @@ pub(crate) mod record;
 pub(crate) mod repartition;
 pub(crate) mod salvage;
 pub(crate) mod series;
+pub(crate) mod slices;

@@ -57,7 +57,7 @@ pub struct Stores {
     earliest_ns: u64,
     /// The number of messages in resting stores.
     resting_messages: u64,
-    /// The last estimate of each store's state: see [`Stores::largest_state_bytes`].
+    /// The last figure of each store: see [`Stores::largest_state_bytes`].
     state_bytes: Vec<u64>,
     shared: Shared,
     spare_buffers: SpareBuffers,
@@ -449,11 +449,10 @@ impl Stores {
 }
 
 impl Stores {
-    /// Estimates the memory that a checkpoint needs for the largest partition. Visits the stores
-    /// that are not resting.
+    /// Returns the largest [`Store::undivided_bytes`]. Visits the stores that are not resting.
     pub fn largest_state_bytes(&mut self) -> u64 {
         for place in self.active.iter().copied() {
-            self.state_bytes[place] = self.stores[place].memory_bytes();
+            self.state_bytes[place] = self.stores[place].undivided_bytes();
         }
         self.state_bytes.iter().copied().max().unwrap_or(0)
     }

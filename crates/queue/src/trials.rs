@@ -100,6 +100,8 @@ listed! {
         RingSlots,
         /// Bytes of such a batch.
         RingBatch,
+        /// Bytes of a slice of a checkpoint. The result is then compared with a whole replay.
+        Slice,
     }
 }
 

@@ -5,8 +5,8 @@ use ringway_protocol::{Code, Rejection};
 use super::Shard;
 use crate::limits::{
     MEMORY_LOOK_NS, QUIET_BYTES_MAX, QUIET_NS, RELEASED_BYTES_MIN, RESERVE_LOOK_NS,
-    RETRIES_PERCENT, SCARCE_PERCENT, SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
-    UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
+    RESERVE_LOOK_QUEUES, RETRIES_PERCENT, SCARCE_PERCENT, SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT,
+    SMALL_REQUEST_BYTES, UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
 };
 use crate::queue::RetryRoom;
 use crate::queue::stores::Scarce;
@@ -142,14 +142,15 @@ impl<W: World> Shard<W> {
         self.spare_outboxes.clear();
     }
 
-    /// Keeps memory free for the copy of a partition that a checkpoint makes. While one is being
-    /// written, the copy counts as used.
+    /// Keeps memory free for the copy of a queue's producers that a checkpoint makes. While one is
+    /// being written, the copy counts as used. Its slices fit into the room that shedding leaves.
     #[cold]
     fn reserve_for_checkpoint(&mut self) {
         let Self { config, loader, performer, reserve: (look_ns, own), .. } = self;
-        *look_ns = performer.now.ns + RESERVE_LOOK_NS;
-        // The copy is smaller than the original, so it fits while that much is free.
-        let is_near = config.budget.used() > config.budget.bytes() / 100 * SHED_GROWTH_PERCENT / 2;
+        let queues = performer.stores.iter().map(|store| store.queues() as u64).sum::<u64>();
+        *look_ns = performer.now.ns + RESERVE_LOOK_NS * (1 + queues / RESERVE_LOOK_QUEUES);
+        // The copy is at most five times as large as the original.
+        let is_near = config.budget.used() > config.budget.bytes() / 100 * SHED_GROWTH_PERCENT / 6;
         let is_needed =
             is_near && loader.as_ref().is_some_and(|it| !it.archive().is_checkpointing());
         config

@@ -5,8 +5,6 @@
 
 use std::sync::Arc;
 
-use ringway_protocol::Rejection;
-
 /// Bytes at which a chunk is complete.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Bytes before each abstract: the index of its entry, and its length.
@@ -68,26 +66,23 @@ impl Abstracts {
         self.after <= entry
     }
 
-    /// Calls `apply` with the abstracts of the entries after `included`, up to `last`.
-    ///
-    /// # Errors
-    /// Those of `apply`.
-    pub fn replay(
-        &self,
-        (included, last): (u64, u64),
-        mut apply: impl FnMut(&[u8]) -> Result<(), Rejection>,
-    ) -> Result<(), Rejection> {
-        for mut rest in self.chunks.iter().map(|(_, chunk)| &chunk[..]).chain([&self.recent[..]]) {
-            while let Some(header) = rest.split_off(..HEADER_BYTES) {
-                let entry = u64::from_le_bytes(header[..8].try_into().expect("8 bytes"));
-                let length = u32::from_le_bytes(header[8..].try_into().expect("4 bytes"));
-                let changes = rest.split_off(..length as usize).expect("an abstract is whole");
-                if included < entry && entry <= last {
-                    apply(changes)?;
-                }
+    /// Returns the number of chunks of a shared copy.
+    pub(super) fn chunks(&self) -> usize {
+        debug_assert!(self.recent.is_empty());
+        self.chunks.len()
+    }
+
+    /// Appends the abstracts that a chunk has of the entries after `included`, up to `last`.
+    pub(super) fn read(&self, chunk: usize, (included, last): (u64, u64), out: &mut Vec<u8>) {
+        let mut rest = &self.chunks[chunk].1[..];
+        while let Some(header) = rest.split_off(..HEADER_BYTES) {
+            let entry = u64::from_le_bytes(header[..8].try_into().expect("8 bytes"));
+            let length = u32::from_le_bytes(header[8..].try_into().expect("4 bytes"));
+            let changes = rest.split_off(..length as usize).expect("an abstract is whole");
+            if included < entry && entry <= last {
+                out.extend_from_slice(changes);
             }
         }
-        Ok(())
     }
 
     fn end_chunk(&mut self) {

@@ -212,6 +212,12 @@ impl Checkpoint {
         self.parts.iter().map(|part| part.header.partition)
     }
 
+    /// Returns the indices of the parts of a partition.
+    pub(super) fn parts_of(&self, partition: u16) -> std::ops::Range<usize> {
+        let first = self.kinds().take_while(|kind| *kind != partition).count();
+        first..first + self.kinds().filter(|kind| *kind == partition).count()
+    }
+
     /// Reads and verifies the part with this index.
     ///
     /// # Errors

@@ -1,9 +1,8 @@
 //! Writes the checkpoints of a single host.
 //!
 //! This runs on separate threads, so no shard waits. For each partition, the last checkpoint and
-//! the entries after it are applied to a scratch store. The store keeps no payloads, and writes its
-//! state as changes. The entries are read from the log files only if their
-//! [abstracts](super::abstracts) did not fit into memory.
+//! the entries after it are [replayed](crate::queue::Replay). The entries are read from the log
+//! files only if their [abstracts](super::abstracts) did not fit into memory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,7 +17,7 @@ use super::extent::DataFile;
 use super::files::{Prepared, Shared};
 use super::format::{ALL, ENTRY_HEADER_BYTES};
 use super::upkeep::{STEP, Upkeep};
-use super::writer::{CheckpointWriter, Scratch};
+use super::writer::{CheckpointWriter, blocks_of};
 use crate::queue::StoreConfig;
 
 /// Steps after a failure before the next attempt.
@@ -35,7 +34,7 @@ pub struct Checkpointing {
     archive: Arc<Archive>,
     shared: Arc<Shared>,
     upkeep: Upkeep,
-    /// The configuration of the scratch stores.
+    /// The configuration of the stores that replay the changes.
     store: StoreConfig,
     /// For log files that are included in part: where their first later entry may begin.
     resumed: BTreeMap<u64, u64>,
@@ -152,16 +151,18 @@ impl Checkpointing {
             resumed.insert(number, list((index, log, &file), from, (before, last), &mut entries)?);
             files.push(file);
         }
-        let (bytes, config) = (logs.iter().map(|log| log.length()).sum::<u64>(), self.store);
-        writer.add_restored(before.bytes() + bytes, |partition| {
-            let (entries, last) = (&entries[usize::from(partition)], last[usize::from(partition)]);
+        for ((partition, entries), last) in (0..).zip(&entries).zip(last) {
             if entries.len() as u64 != last - before.last(partition) {
                 let what =
                     format!("entries of partition {partition} up to {last} are not valid any more");
                 return Err(logs[0].damaged(Prepared::START, what));
             }
-            let mut scratch = Scratch::restore((before, config), partition)?;
-            replay((logs, &files), entries, &mut scratch).map(|()| scratch)
+        }
+        let blocks = Vec::from_iter(entries.iter().map(|it| blocks_of(it, |it| it.2 as usize)));
+        let counts = Vec::from_iter(blocks.iter().map(Vec::len));
+        let bytes = logs.iter().map(|log| log.length()).sum();
+        writer.add_replayed((before, self.store), &counts, bytes, |partition, block, out| {
+            read((logs, &files), blocks[partition][block], out)
         })?;
         Ok(resumed)
     }
@@ -190,10 +191,11 @@ fn list(
         .map_or(Ok(later.unwrap_or(end)), |error| Err(StorageError::at(&log.stored.path)(error)))
 }
 
-fn replay(
+/// Appends the changes of entries to `out`.
+fn read(
     (logs, files): (&[Arc<DataFile>], &[Arc<File>]),
     mut entries: &[Entry],
-    store: &mut Scratch,
+    out: &mut Vec<u8>,
 ) -> Result<(), StorageError> {
     let mut buffer = Vec::new();
     while let Some((log, start, length)) = entries.first().copied() {
@@ -210,8 +212,7 @@ fn replay(
         let bytes = &mut buffer[..(end - start) as usize];
         files[log as usize].read_exact_at(bytes, start.into()).map_err(StorageError::at(path))?;
         for (_, offset, length) in together {
-            let changes = &bytes[(offset - start) as usize..][..*length as usize];
-            store.apply(changes).map_err(|why| StorageError::unfit(path, (*offset).into(), why))?;
+            out.extend_from_slice(&bytes[(offset - start) as usize..][..*length as usize]);
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
-use ringway_protocol::Rejection;
+use ringway_protocol::{QueueId, Rejection};
 
 use super::StorageError;
 use super::abstracts::Abstracts;
@@ -20,13 +20,14 @@ use super::format::{
     CONTENTS, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PLACES, StoredFile,
     begin_entry, end_entry, seal_entries,
 };
+use super::needed::Needed;
 use super::places::{self, Places};
 use super::private;
-use crate::limits::{LARGE_CHECKPOINT_BYTES, SYNC_STEP_BYTES};
+use crate::limits::{LARGE_CHECKPOINT_BYTES, SLICE_BYTES, SLICES_DIVISOR, SYNC_STEP_BYTES};
 use crate::queue::cache::{Key, StoredRun};
-use crate::queue::{Payload, Payloads, Store, StoreConfig};
+use crate::queue::{Payload, Payloads, Replay, Store, StoreConfig, varint};
 
-/// Bytes at which a part with places is complete.
+/// Bytes at which a part with places, or a block of entries, is complete.
 const PART_BYTES: usize = 256 << 10;
 /// A file counts for at least this fraction of a log file, so that many small ones are merged.
 const SMALL_FILE_DIVISOR: u64 = 64;
@@ -44,50 +45,21 @@ struct Partition {
     payloads: Payloads,
     /// The extents that it needs.
     places: Places,
-    /// Those of them that it needs only in part, by their keys and ends.
-    partial: BTreeMap<(Key, u64), Runs>,
+    /// Those of them that it needs only in part, by their keys and ends. Each has the offset and
+    /// the length of its runs, as varints.
+    partial: BTreeMap<(Key, u64), Box<[u8]>>,
     /// The bytes of these runs if they are records. All other positions are single bytes.
     record_bytes: BTreeMap<(Key, u64), u32>,
 }
 
-/// The state of a partition while a checkpoint is made. It keeps no payloads.
-#[derive(Debug)]
-pub struct Scratch {
-    config: StoreConfig,
-    /// `None` before the first change.
-    store: Option<Store>,
-}
-
-impl Scratch {
-    /// Begins with the state of a partition in a checkpoint.
-    ///
-    /// # Errors
-    /// See [`StorageError`].
-    pub fn restore(
-        (before, config): (&Checkpoint, StoreConfig),
-        partition: u16,
-    ) -> Result<Self, StorageError> {
-        let config = StoreConfig { partition: partition as u8, ..config };
-        let mut scratch = Self { config, store: None };
-        before.restore(partition, |changes| scratch.apply(changes))?;
-        Ok(scratch)
-    }
-
-    /// Applies the changes of the next entry.
-    ///
-    /// # Errors
-    /// If they do not fit the state.
-    pub fn apply(&mut self, changes: &[u8]) -> Result<(), Rejection> {
-        if changes.is_empty() {
-            return Ok(());
-        }
-        let new = || {
-            let mut store = Store::new(self.config);
-            store.keep_outlines();
-            store
-        };
-        self.store.get_or_insert_with(new).apply(changes)
-    }
+/// Divides entries into the blocks for [`CheckpointWriter::add_replayed`].
+pub fn blocks_of<T>(entries: &[T], bytes: impl Fn(&T) -> usize) -> Vec<&[T]> {
+    let mut sum = 0;
+    let is_last = |entry: &T| {
+        sum = if sum < PART_BYTES { sum + bytes(entry) } else { bytes(entry) };
+        sum >= PART_BYTES
+    };
+    entries.split_inclusive(is_last).collect()
 }
 
 /// A checkpoint that is being written. Dropping it deletes the unfinished file.
@@ -136,32 +108,54 @@ impl CheckpointWriter {
     /// payloads, and must have been frozen since.
     pub fn add_store(&mut self, partition: u16, store: &Store) -> Result<(), StorageError> {
         let described = store.write_state(&mut |changes| self.write(partition, changes));
-        let described = described.and_then(|()| Partition::of(&self.archive, partition, store));
+        let (queues, mut needed) = (store.queue_ids(), Needed::new(&self.archive, partition));
+        store.visit_weighed(|run, bytes_of| needed.weigh(run, bytes_of));
+        let described =
+            described.and_then(|()| Partition::of(&self.archive, partition, &queues, needed));
         self.partitions[usize::from(partition)] =
             described.map_err(StorageError::at(&self.file.path))?;
         Ok(())
     }
 
-    /// Adds the state that `restore` returns for each partition: see
-    /// [`CheckpointWriter::add_store`]. If it has to apply many `bytes`, each shard's partitions
-    /// get a thread. A thread needs the memory of one partition at a time.
-    pub fn add_restored(
+    /// Adds the state of each partition after a checkpoint and later changes: see
+    /// [`CheckpointWriter::add_store`]. `blocks` has the number of blocks of these changes for each
+    /// partition, and `read` appends one of them, perhaps several times. If they have many `bytes`,
+    /// each shard's partitions get a thread.
+    pub fn add_replayed(
         &mut self,
+        (before, config): (&Checkpoint, StoreConfig),
+        blocks: &[usize],
         bytes: u64,
-        restore: impl Fn(u16) -> Result<Scratch, StorageError> + Sync,
+        read: impl Fn(usize, usize, &mut Vec<u8>) -> Result<(), StorageError> + Sync,
     ) -> Result<(), StorageError> {
+        let bytes = before.bytes() + bytes;
         let (archive, path, count) =
             (self.archive.clone(), self.file.path.clone(), self.partitions.len());
         let threads = if bytes < LARGE_CHECKPOINT_BYTES { 1 } else { archive.shards().min(count) };
+        let share = archive.budget() / SLICES_DIVISOR / threads as u64;
         let writer = Mutex::new(self);
         let lock = || writer.lock().unwrap_or_else(PoisonError::into_inner);
         let add_share = |first: usize| {
             for partition in (first as u16..count as u16).step_by(threads) {
-                let Some(store) = restore(partition)?.store else { continue };
-                let described = store.write_state(&mut |changes| lock().write(partition, changes));
-                let described = described.and_then(|()| Partition::of(&archive, partition, &store));
-                lock().partitions[usize::from(partition)] =
-                    described.map_err(StorageError::at(&path))?;
+                let (at, parts) = (usize::from(partition), before.parts_of(partition));
+                let read = |index: usize, out: &mut Vec<u8>| {
+                    let outcome = match index.checked_sub(parts.len()) {
+                        Some(later) => read(at, later, out),
+                        None => before.part(parts.start + index).map(|it| out.extend(&it.1[..])),
+                    };
+                    outcome.map_err(io::Error::other)
+                };
+                let config = StoreConfig { partition: partition as u8, ..config };
+                let mut needed = Needed::new(&archive, partition);
+                let queues = Replay::new(config, parts.len() + blocks[at], &read).write_state(
+                    share.clamp(SLICE_BYTES[0], SLICE_BYTES[1]),
+                    &mut |changes| lock().write(partition, changes),
+                    &mut |run, bytes_of| needed.weigh(run, bytes_of),
+                );
+                let described =
+                    queues.and_then(|it| Partition::of(&archive, partition, &it, needed));
+                lock().partitions[at] = described
+                    .map_err(|it| it.downcast().unwrap_or_else(StorageError::at(&path)))?;
             }
             Ok(())
         };
@@ -189,13 +183,11 @@ impl CheckpointWriter {
         abstracts: &[Abstracts],
         last: &[u64],
     ) -> Result<(), StorageError> {
-        let (path, bytes) = (self.file.path.clone(), abstracts.iter().map(Abstracts::bytes));
-        self.add_restored(before.bytes() + bytes.sum::<usize>() as u64, |partition| {
-            let (mut scratch, at) =
-                (Scratch::restore((before, config), partition)?, usize::from(partition));
-            let replayed =
-                abstracts[at].replay((before.last(partition), last[at]), |it| scratch.apply(it));
-            replayed.map(|()| scratch).map_err(|why| StorageError::unfit(&path, 0, why))
+        let bytes = abstracts.iter().map(Abstracts::bytes).sum::<usize>() as u64;
+        let blocks = Vec::from_iter(abstracts.iter().map(Abstracts::chunks));
+        self.add_replayed((before, config), &blocks, bytes, |at, chunk, out| {
+            abstracts[at].read(chunk, (before.last(at as u16), last[at]), out);
+            Ok(())
         })
     }
 
@@ -457,20 +449,23 @@ impl CheckpointWriter {
 }
 
 impl Partition {
-    /// Finds the extents that the state of a store needs.
-    fn of(archive: &Archive, partition: u16, store: &Store) -> io::Result<Self> {
+    /// Finds the extents that a state with these queues and payloads needs.
+    fn of(
+        archive: &Archive,
+        partition: u16,
+        queues: &[QueueId],
+        mut runs: Needed,
+    ) -> io::Result<Self> {
         let (levels, pinned) = archive.frozen(partition);
         let find = |key, at| places::find(levels.iter().map(|level| &**level), key, at);
-        let mut runs = Vec::new();
-        store.visit_payloads(|run| runs.push(run));
         for key in pinned.into_iter().map(Key::Blob) {
             let extents = std::iter::successors(find(key, 0), |last| find(key, last.end()));
-            runs.extend(extents.map(|it| StoredRun { key, first: it.first, count: it.count }));
+            extents.for_each(|it| runs.add(StoredRun { key, first: it.first, count: it.count }));
         }
-        runs.sort_unstable_by_key(|run| (run.key, run.first));
-        let mut of_partition = Self::default();
+        let record_bytes = std::mem::take(&mut runs.record_bytes);
+        let mut of_partition = Self { record_bytes, ..Self::default() };
         let (mut needed, mut done) = (None::<(Key, &Extent, Runs)>, None);
-        for StoredRun { key, first, count } in runs {
+        for StoredRun { key, first, count } in runs.in_order() {
             let end = first + u64::from(count);
             let mut at = done.filter(|(of, _)| *of == key).map_or(first, |(_, to)| first.max(to));
             while at < end {
@@ -493,8 +488,8 @@ impl Partition {
             done = Some((key, at));
         }
         needed.into_iter().for_each(|last| of_partition.add(last));
-        of_partition.weigh(store);
-        of_partition.payloads = Payloads::after(&store.queue_ids());
+        of_partition.record_bytes.retain(|extent, _| of_partition.partial.contains_key(extent));
+        of_partition.payloads = Payloads::after(queues);
         Ok(of_partition)
     }
 
@@ -502,40 +497,32 @@ impl Partition {
     fn add(&mut self, (key, extent, runs): (Key, &Extent, Runs)) {
         self.places.push(key, extent.clone());
         if runs != [(extent.first, extent.count)] {
-            self.partial.insert((key, extent.end()), runs);
+            let mut encoded = Vec::new();
+            for (first, count) in runs {
+                varint::write(&mut encoded, first - extent.first);
+                varint::write(&mut encoded, count.into());
+            }
+            self.partial.insert((key, extent.end()), encoded.into());
         }
     }
 
     /// Returns the needed runs of an extent.
     fn runs(&self, key: Key, extent: &Extent) -> Runs {
-        let partial = self.partial.get(&(key, extent.end()));
-        partial.map_or_else(|| vec![(extent.first, extent.count)], Vec::clone)
+        let Some(mut rest) = self.partial.get(&(key, extent.end())).map(|it| &it[..]) else {
+            return vec![(extent.first, extent.count)];
+        };
+        let mut next = || varint::read(&mut rest);
+        std::iter::from_fn(|| Some((extent.first + next()?, next()? as u32))).collect()
     }
 
     /// Returns the needed bytes of an extent.
     fn bytes(&self, key: Key, extent: &Extent) -> u64 {
-        let Some(runs) = self.partial.get(&(key, extent.end())) else { return extent.bytes.into() };
-        let positions = || runs.iter().map(|(_, count)| *count).sum();
+        if !self.partial.contains_key(&(key, extent.end())) {
+            return extent.bytes.into();
+        }
+        let positions = || self.runs(key, extent).iter().map(|(_, count)| *count).sum();
         let records = self.record_bytes.get(&(key, extent.end())).copied();
         records.unwrap_or_else(positions).min(extent.bytes).into()
-    }
-
-    /// Adds up the lengths of the needed records in each extent that is needed only in part.
-    fn weigh(&mut self, store: &Store) {
-        if self.partial.is_empty() {
-            return;
-        }
-        store.visit_records(|StoredRun { key, first, count }, bytes_of| {
-            let end = first + u64::from(count);
-            // The extents between these two are needed as a whole.
-            let [front, back] = [first, end - 1].map(|at| self.places.find(key, at));
-            for extent in front.into_iter().chain(back.filter(|it| it.first > first)) {
-                if self.partial.contains_key(&(key, extent.end())) {
-                    let bytes = bytes_of(first.max(extent.first)..end.min(extent.end()));
-                    *self.record_bytes.entry((key, extent.end())).or_default() += bytes;
-                }
-            }
-        });
     }
 }
 

@@ -25,6 +25,7 @@ use std::ops::Range;
 use std::panic::catch_unwind;
 
 use night::or_at_night;
+use ringway_shards::queue::trials::{Size, Trial};
 use world::{Bug, World};
 
 /// Seeds in which each kind of event happens.
@@ -51,7 +52,9 @@ fn some_of<T>(cases: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
 fn clusters_keep_what_they_have_acknowledged() {
     let (seeds, mut happened) = (seeds(SEEDS), BTreeMap::<_, u64>::new());
     for seed in seeds.clone() {
-        let counts = catch_unwind(|| World::run(seed, None));
+        // Odd seeds write their checkpoints in slices.
+        let trial = Trial::default().with(Size::Slice, seed as u32 % 2 * 3_000);
+        let (counts, _) = trial.run(|| catch_unwind(|| World::run(seed, None)));
         let counts = counts.unwrap_or_else(|_| panic!("to repeat this: SEED={seed}"));
         counts.into_iter().for_each(|(what, count)| *happened.entry(what).or_default() += count);
     }

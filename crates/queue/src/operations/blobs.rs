@@ -48,7 +48,7 @@ const NOT_STORED: Rejection = Rejection::new(
 );
 /// The total of an empty chunk which records that an upload was dropped. Earlier versions take it
 /// for a chunk that they have already.
-const DROPPED: u64 = u64::MAX;
+pub(crate) const DROPPED: u64 = u64::MAX;
 
 const OTHER_LENGTH: Rejection =
     Rejection::new(Code::Conflict, "the blob has another length than the message says");

@@ -118,6 +118,8 @@ impl Store {
             Change::Numbered { queue, producer, number, count, answer } => {
                 let answer: Vec<_> = answer.iter().collect();
                 let memory = self.catalog.at_mut(queue).memory();
+                // A store that follows has no timers. It forgets more producers than it adds.
+                memory.producers.forget_old(now.ms(), &mut 4);
                 memory.producers.record(producer, number, count, &answer, now.ms());
                 self.watch_memory(queue);
             }
@@ -511,7 +513,9 @@ impl Store {
             && let Some(log) = queue.logs.get(priority_of(at))
             && let Some(slot) = log.find(&self.segments, at)
         {
-            let count = (end.min(self.segments[slot].end()) - at) as u32;
+            // A cursor of this store may be amid messages that the other one has all passed.
+            let cursors = log.cursors.iter().map(|it| it.sequence).filter(|it| *it > at);
+            let count = (cursors.fold(end.min(self.segments[slot].end()), u64::min) - at) as u32;
             places.push(FreeRun { sequence: at, slot, count });
             at += u64::from(count);
         }

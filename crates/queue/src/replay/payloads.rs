@@ -15,7 +15,7 @@ use std::ops::Range;
 use ringway_protocol::bytes::Reader;
 use ringway_protocol::record::RECORD_HEADER_BYTES;
 use ringway_protocol::request::Put;
-use ringway_protocol::{Attribute, QueueId, Records, Rejection, Tags, record};
+use ringway_protocol::{Attribute, BlobId, QueueId, Records, Rejection, Tags, record};
 use ringway_workflows::{SHED_BYTES_MIN, part_hash};
 
 use super::record::{Writer, time_at};
@@ -35,6 +35,9 @@ use crate::store::Store;
 
 /// Maximum number of messages in a row with attributes. Their stubs are copied to restore them.
 const ROW_MESSAGES_MAX: u32 = 4_096;
+
+/// Returns the bytes of the records at some positions of a run.
+pub type BytesOf<'a> = &'a dyn Fn(Range<u64>) -> u32;
 
 /// Payloads in a change.
 #[derive(Clone, Copy, Debug)]
@@ -312,7 +315,13 @@ struct Row<'a> {
     lengths: &'a [u8],
 }
 
-fn write_row(out: &mut Vec<u8>, count: u32, after_ms: u64, origin: Option<u64>, stub: &[u8]) {
+pub(super) fn write_row(
+    out: &mut Vec<u8>,
+    count: u32,
+    after_ms: u64,
+    origin: Option<u64>,
+    stub: &[u8],
+) {
     let stub = if stub == PLAIN { &[] } else { stub };
     let origin = origin.map_or(0, |origin| origin - first_of(SCHEDULED) + 1);
     for number in [count.into(), after_ms, origin, stub.len() as u64] {
@@ -343,6 +352,46 @@ fn read_row<'a>(
     let (stub, lengths) =
         (if stub.is_empty() { PLAIN } else { stub }, &lengths[..lengths.len() - rows.len()]);
     Ok(Row { count, after_ms, origin, stub, lengths })
+}
+
+/// Calls `visit` for the messages that a change contains or outlines, with their first sequence.
+pub(super) fn visit_messages(
+    change: &Change<'_>,
+    mut visit: impl FnMut(u64, Alike<'_>),
+) -> Result<(), Rejection> {
+    let mut add = |sequence: &mut u64, (count, length), stub: &[u8]| {
+        visit(*sequence, Alike { count, length, stub });
+        *sequence += u64::from(count);
+    };
+    match *change {
+        Change::Stored { mut sequence, count, records, .. }
+        | Change::Held { mut sequence, count, records, .. } => {
+            let records = Records::parse(records, count)?.as_bytes();
+            visit_records(records, |run, stub| add(&mut sequence, run, stub));
+        }
+        Change::Outlined { mut sequence, mut rows, .. } => {
+            while !rows.is_empty() {
+                let Row { stub, mut lengths, .. } = read_row(&mut rows, |_| ())?;
+                while let Some(run) = read_lengths(&mut lengths) {
+                    add(&mut sequence, run, stub);
+                }
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Calls `visit` for the blobs to which these messages refer.
+pub(super) fn visit_blobs(
+    change: &Change<'_>,
+    mut visit: impl FnMut(BlobId),
+) -> Result<(), Rejection> {
+    visit_messages(change, |_, alike| {
+        if let Some((blob, _)) = record::first(alike.stub).and_then(|(stub, _)| stub.blob()) {
+            visit(blob);
+        }
+    })
 }
 
 /// Writes consecutive messages of a cold segment as an outlined change.
@@ -433,9 +482,8 @@ impl Store {
         self.catalog.iter().map(|queue| queue.id).collect()
     }
 
-    /// Calls `visit` for the runs of records among [`Store::visit_payloads`], with a function that
-    /// returns the bytes of some positions of the run.
-    pub fn visit_records(&self, mut visit: impl FnMut(StoredRun, &dyn Fn(Range<u64>) -> u32)) {
+    /// Like [`Store::visit_payloads`]. Each run of records comes with a way to find their bytes.
+    pub fn visit_weighed(&self, mut visit: impl FnMut(StoredRun, Option<BytesOf<'_>>)) {
         for Queue { id, logs, .. } in self.catalog.iter() {
             let slots = logs.iter().flat_map(|log| log.slots(&self.segments));
             for segment in slots.map(|slot| &self.segments[slot]) {
@@ -444,16 +492,19 @@ impl Store {
                         let sequence = segment.first_sequence + u64::from(index) + (start - first);
                         segment.span(segment.offset_of(sequence), (end - start) as u32)
                     };
-                    visit(StoredRun { key: Key::of_record(*id, first), first, count }, &bytes_of);
+                    visit(
+                        StoredRun { key: Key::of_record(*id, first), first, count },
+                        Some(&bytes_of),
+                    );
                 }
             }
+            self.visit_parts(*id, |run| visit(run, None));
         }
+        self.segments.blobs.visit_payloads(|run| visit(run, None));
     }
 
     /// Calls `visit` for all stored bytes that the state of the store needs, in any order.
     pub fn visit_payloads(&self, mut visit: impl FnMut(StoredRun)) {
-        self.visit_records(|run, _| visit(run));
-        self.catalog.iter().for_each(|queue| self.visit_parts(queue.id, &mut visit));
-        self.segments.blobs.visit_payloads(&mut visit);
+        self.visit_weighed(|run, _| visit(run));
     }
 }

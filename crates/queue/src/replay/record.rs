@@ -25,7 +25,7 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 const PART_BYTES: usize = 256 << 10;
 /// The maximum number of messages, and below it of their bytes, in one change of a checkpoint.
 const MESSAGES_MAX: u32 = 4_096;
-const RECORD_BYTES_MAX: usize = 1 << 20;
+pub(super) const RECORD_BYTES_MAX: usize = 1 << 20;
 
 impl Store {
     /// Makes the store count its changes in the journal of the shard, which all stores of the shard
@@ -118,7 +118,7 @@ impl Store {
     /// parts of the state, in order.
     pub fn write_state(&self, write: Write<'_>) -> io::Result<()> {
         debug_assert!(self.segments.changes.follows, "purges and keys are not written");
-        let mut writer = Writer { write, part: Vec::new(), time_ms: None };
+        let mut writer = Writer::new(write);
         writer.add(&self.catalog.began())?;
         let mut blobs = BTreeSet::new();
         for queue in self.catalog.iter() {
@@ -308,7 +308,7 @@ impl Store {
 }
 
 /// A function that receives encoded changes. No change is split between two calls.
-type Write<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
+pub(super) type Write<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
 
 /// Encodes changes, and passes them on in parts.
 pub(crate) struct Writer<'a> {
@@ -317,9 +317,18 @@ pub(crate) struct Writer<'a> {
     time_ms: Option<u64>,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    pub(super) fn new(write: Write<'a>) -> Self {
+        Self { write, part: Vec::new(), time_ms: None }
+    }
+
+    /// Adds a few encoded changes, none of which is a time.
+    pub(super) fn add_encoded(&mut self, changes: &[u8]) {
+        self.part.extend_from_slice(changes);
+    }
+
     /// Adds a change that happened at a time in milliseconds of the monotonic clock.
-    fn add_at(&mut self, ms: u64, change: &Change<'_>) -> io::Result<()> {
+    pub(super) fn add_at(&mut self, ms: u64, change: &Change<'_>) -> io::Result<()> {
         if self.time_ms.replace(ms) != Some(ms) {
             self.add(&time_at(ms))?;
         }
@@ -334,12 +343,12 @@ impl Writer<'_> {
         self.add(change)
     }
 
-    fn add(&mut self, change: &Change<'_>) -> io::Result<()> {
+    pub(super) fn add(&mut self, change: &Change<'_>) -> io::Result<()> {
         change.encode(&mut self.part);
         if self.part.len() >= PART_BYTES { self.flush() } else { Ok(()) }
     }
 
-    fn flush(&mut self) -> io::Result<()> {
+    pub(super) fn flush(&mut self) -> io::Result<()> {
         if self.part.is_empty() {
             return Ok(());
         }
@@ -374,7 +383,7 @@ fn runs(segment: &Segment) -> impl Iterator<Item = (u64, u64, bool)> + '_ {
 }
 
 /// Writes the definition of a queue: options, pause state, groups, bindings and parts.
-fn write_queue(queue: &Queue, writer: &mut Writer<'_>) -> io::Result<()> {
+pub(super) fn write_queue(queue: &Queue, writer: &mut Writer<'_>) -> io::Result<()> {
     let (slot, part) = (queue.id.slot() as u32, queue.logs.part_number());
     let (options, name) = (queue.options, queue.name.as_str());
     let declared = Change::Declared { queue: queue.id, part, options, name };

@@ -155,6 +155,10 @@ impl Queue {
         }
         let (mut needed, mut cuts) = (group.held(), group.held());
         for log in self.logs.urgent_first().map(|priority| self.logs.at(priority)) {
+            // A store that follows has a new group one change before its cursors.
+            if index >= log.cursors.len() || !log.cursors.at(index).active {
+                continue;
+            }
             let cursor = log.cursors.at(index);
             owned.retries +=
                 Bytes::new(cursor.returned_heap_bytes(), cursor.returned_checkpoint_bytes());

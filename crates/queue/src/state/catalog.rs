@@ -133,6 +133,11 @@ impl Catalog {
         self.add_slots(slots as usize);
     }
 
+    /// Adds the slots up to this one.
+    pub fn reach(&mut self, slot: u32) {
+        self.add_slots(self.place(slot) + 1);
+    }
+
     fn add_slots(&mut self, count: usize) {
         while self.slots.len() < count {
             self.slots.push(Slot { number: self.first.0 + self.slots.len() as u64, queue: None });

@@ -634,6 +634,11 @@ impl Leases {
         }
     }
 
+    /// Notes that an attempt id has passed to a lease that this store does not have.
+    pub fn forget_attempt(&mut self, queue: u32, attempt: u64) {
+        self.attempted.remove(&(queue, attempt));
+    }
+
     /// Returns the slot of the newest lease of an attempt, unless that has ended.
     pub fn of_attempt(&self, queue: u32, attempt: u64) -> Option<u32> {
         let is_live =

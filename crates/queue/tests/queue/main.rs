@@ -13,6 +13,7 @@
 //! | `held`, `memory`, `idle`, `bounded` | memory and time that queues use |
 //! | `emptied` | long queues are purged and deleted over several turns |
 //! | `stores` | a turn visits only stores with work, and stores share the limits of their shard |
+//! | `slices` | the memory that a checkpoint needs |
 //! | `repartition` | queues are intact after a change of the number of partitions |
 
 mod blobs;
@@ -36,6 +37,7 @@ mod repartition;
 mod restarts;
 mod salvage;
 mod semantics;
+mod slices;
 mod stores;
 mod support;
 mod suspects;

@@ -532,6 +532,12 @@ impl Jobs {
         self.apply(change).expect("this store made the change");
     }
 
+    /// Returns the slots of the outcomes, in the order in which `JobsForgotten` removes them.
+    pub fn tracked(&self) -> impl Iterator<Item = u32> {
+        let some = |slot: u32| Some(slot).filter(|slot| *slot != NIL);
+        std::iter::successors(some(self.finished.first), move |it| some(self.slots[*it].1.next))
+    }
+
     fn oldest_first(&self, list: List) -> impl Iterator<Item = &Slot> {
         std::iter::successors(self.slots.get(list.first), |it| self.slots.get(it.1.next))
     }

@@ -113,6 +113,13 @@ impl Producers {
         self.slots.bytes() + tree_bytes::<u64, u32>(self.ids.len()) + self.size.heap
     }
 
+    /// Returns the most memory of a copy while it is written. The list for that may have twice the
+    /// room that it needs, and sorting it needs a further one.
+    pub fn copy_bytes(&self) -> usize {
+        let entry_bytes = 3 * size_of::<(u64, u64, Noted)>() + 4 * size_of::<Stretch>();
+        self.heap_bytes() + (2 * self.ids.len() + self.later_batches) * entry_bytes
+    }
+
     pub fn checkpoint_bytes(&self) -> usize {
         // The changes of one millisecond share their time.
         let (first_ms, last_ms) = self.span_ms;

@@ -54,6 +54,19 @@ impl Digest {
     pub(super) const NONE: Self = Self(0);
 
     #[inline]
+    pub fn of(id: &[u8], seed: u64) -> Self {
+        Self(xxh3_128_with_seed(id, seed).max(1))
+    }
+
+    pub fn from_bytes(bytes: [u8; 16]) -> Self {
+        Self(u128::from_le_bytes(bytes))
+    }
+
+    pub fn to_bytes(self) -> [u8; 16] {
+        self.0.to_le_bytes()
+    }
+
+    #[inline]
     pub(super) fn low(self) -> u64 {
         self.0 as u64
     }
@@ -165,7 +178,7 @@ impl Window {
     /// Returns the digest of an id. It depends on the window's seed.
     #[inline]
     pub fn digest(&self, id: &[u8]) -> Digest {
-        Digest(xxh3_128_with_seed(id, self.seed).max(1))
+        Digest::of(id, self.seed)
     }
 
     /// Prefetches the memory that is necessary to add an id. For a batch, this lets the CPU load
@@ -230,7 +243,7 @@ impl Window {
             hashes.clear();
             let (mut count, most) = (0, HASHES_MAX.min(history.answered() - number));
             while count < most && history.answer(number + count) == (sequence + count, at_ms) {
-                hashes.extend_from_slice(&history.digest(number + count).0.to_le_bytes());
+                hashes.extend_from_slice(&history.digest(number + count).to_bytes());
                 count += 1;
             }
             add(at_ms, Change::Remembered { queue, sequence, hashes: &hashes })?;
@@ -242,12 +255,12 @@ impl Window {
     /// Adds ids that another window has written. `hashes` has 16 bytes for each.
     pub fn remember(&mut self, hashes: &[u8], sequence: u64, now_ms: u64) {
         let (hashes, _) = hashes.as_chunks();
-        let digests: Vec<_> =
-            hashes.iter().map(|hash| Digest(u128::from_le_bytes(*hash))).collect();
+        let digests: Vec<_> = hashes.iter().map(|hash| Digest::from_bytes(*hash)).collect();
         if self.note(&digests, now_ms) {
             self.answer(digests.len(), sequence, now_ms);
         } else {
-            debug_assert!(false, "a window has each id once");
+            // The log orders the ids of a put by their priorities, so one that was just outside of
+            // the other window can be inside of this one.
             self.withdraw();
         }
     }

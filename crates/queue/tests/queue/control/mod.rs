@@ -18,10 +18,11 @@ use ringway_jobs::words::{Job, State, from_json};
 use ringway_protocol::record::{self, ID, TENANT};
 use ringway_protocol::request::{Finish, Outcome, Put, Range};
 use ringway_protocol::{Attribute, Code, LeaseId, QueueId, QueueOptions, Records};
-use ringway_queue::Stored;
 use ringway_queue::cache::Cache;
+use ringway_queue::{StoreConfig, Stored};
 
 use crate::leases::stage::Stage;
+use crate::support::sliced;
 
 /// A store with the queue `q`, and all changes that it has recorded.
 struct Shop {
@@ -72,6 +73,12 @@ impl Shop {
     fn restart(&mut self, from_checkpoint: bool) {
         self.stage.store.append_changes(&mut self.log);
         if from_checkpoint {
+            let config = StoreConfig::for_checkpoints(QueueOptions::default(), 1);
+            sliced::checkpoint(
+                config,
+                std::slice::from_ref(&self.log),
+                1 + self.log.len() as u32 / 64,
+            );
             let mut follower = Stage::durable().store;
             follower.apply(&std::mem::take(&mut self.log)).unwrap();
             follower

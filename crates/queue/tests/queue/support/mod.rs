@@ -8,6 +8,7 @@ pub mod options;
 pub mod outcome;
 pub mod pair;
 pub mod real;
+pub mod sliced;
 pub mod spec;
 pub mod words;
 

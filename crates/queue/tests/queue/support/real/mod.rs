@@ -20,6 +20,7 @@ use super::clock::Clock;
 use super::model::Limits;
 use super::options::Options;
 use super::outcome::{Delivered, Delivery, Outcome, PutRun, PutStatus};
+use super::sliced::Sliced;
 use super::spec::{Spec, record_text};
 use super::words::{Words, duration_ms, expand, index_of};
 use super::{records_in, settle_with};
@@ -50,6 +51,7 @@ pub struct Real {
     /// A third one without payloads, as for a checkpoint.
     outlined: Store,
     commands: u32,
+    sliced: Sliced,
     clock: Clock,
     /// The store's clock at the start of a case.
     start_ns: u64,
@@ -86,6 +88,7 @@ impl Real {
             follower: Store::new(config),
             outlined: Store::new(config),
             commands: 0,
+            sliced: Sliced::default(),
             clock: Clock::new(),
             start_ns,
             leases: Vec::new(),
@@ -119,6 +122,7 @@ impl Real {
         if self.commands.is_multiple_of(23) {
             self.store.tidy_all();
         }
+        self.sliced.add(changes);
         outcome
     }
 
@@ -340,12 +344,15 @@ impl Real {
     }
 
     /// Checks that pinned slices have not changed, and that the follower has the same contents.
-    pub fn check(&self) {
+    pub fn check(&mut self) {
         for (slice, bytes) in &self.pins {
             assert_eq!(slice[..], bytes[..], "a pinned slice never changes");
         }
         follower::compare(&self.store, &self.follower, self.now());
         follower::compare(&self.store, &self.restored(), self.now());
+        if let Some(restored) = self.sliced.restore_if_due(self.config) {
+            follower::compare(&self.store, &restored, self.now());
+        }
     }
 
     /// Returns a store that was created from the written state of the follower.
