@@ -66,7 +66,7 @@ impl Swarm {
             swarm.aim_at_path(path);
             swarm.aim_at_state(state, chance);
         }
-        if !chance.once_in(3) {
+        if chance.once_in(3) {
             swarm.sizes.push((Size::Slice, chance.pick(&[1, 5_000, 50_000])));
         }
         swarm

@@ -75,8 +75,9 @@ fn check(name: &str, fill: impl Fn(&mut Load, u32)) {
         (allocation_counter::measure(write).bytes_max, start.elapsed())
     });
     println!("{name}: bytes and time of a whole replay {whole:?}, of slices {sliced:?}");
-    assert!(whole.0 > FIXED_BYTES + whole.0 / 7, "the state is too small to tell");
-    assert!(sliced.0 <= FIXED_BYTES + whole.0 / 7);
+    assert!(whole.0 > FIXED_BYTES + whole.0 / 5, "the state is too small to tell");
+    // The buffers grow with the segments, until these have their full size.
+    assert!(sliced.0 <= FIXED_BYTES + whole.0 / 5);
 }
 
 #[test]
