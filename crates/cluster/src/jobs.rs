@@ -217,6 +217,10 @@ impl Worker {
             Job::MarkOutdated => return self.archive.folder().create(OUTDATED, b"").map(|()| None),
             Job::Checkpoint(plan) => {
                 self.receiving = None;
+                if self.archive.is_full() {
+                    // It may need the room of the checkpoint before the last one.
+                    self.upkeep.sweep();
+                }
                 Done::Checkpoint(self.archive.with_room(|| plan.write(&self.archive)).map(Box::new))
             }
             Job::Arrange(checkpoint, wanted) => {

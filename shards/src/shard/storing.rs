@@ -163,8 +163,8 @@ fn limit_by_cluster(performer: &mut Performer, proposer: &Proposer, host: &Archi
         room = [if host.is_full() { shared } else { 0 }, shared];
         shortage = if shared <= waiting { Shortage::Growth } else { shortage };
         for archive in written_by(proposer, host) {
-            let [letters, answers] = archive.moved_bytes_max();
-            room = [room[0].min(letters), room[1].min(answers)];
+            let [copies, answers] = archive.moved_bytes_max();
+            room = [room[0].min(copies), room[1].min(answers)];
             shortage = shortage.max(archive.shortage(waiting));
         }
     }

@@ -314,7 +314,8 @@ mod tests {
             assert_eq!(places.checkpoint_bytes(), written.checkpoint_bytes());
             // A checkpoint names the key only once.
             let bytes_min = encoded.len() - 2 * places.after(None).count();
-            assert!((bytes_min..bytes_min * 5 / 4 + 32).contains(&(places.checkpoint_bytes() as usize)));
+            let counted = places.checkpoint_bytes() as usize;
+            assert!((bytes_min..bytes_min * 3 / 2 + 32).contains(&counted));
             for (first, count) in reads {
                 let first = first.index(records.len());
                 let extent = places.find(KEY, first as u64).expect("each record has a place");

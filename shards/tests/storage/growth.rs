@@ -90,3 +90,23 @@ fn short_messages_do_not_keep_the_room_of_long_ones() {
     drop(plane);
     assert!(restored(folder.path(), 1) == state);
 }
+
+#[test]
+fn the_size_of_the_next_checkpoint_is_known_before() {
+    let folder = fast_folder();
+    let mut plane = TestPlane::start_with(folder.path(), 1, 1, 256 << 10);
+    let now = plane.shards[0].now;
+    for round in 0..30 {
+        let payload = |number: usize| vec![7; (round * number) % 900];
+        store(&mut plane, |it| (0..100).for_each(|number| put_in(it, 0, &payload(number), now)));
+    }
+    drop(plane);
+    let mut plane = TestPlane::start_with(folder.path(), 1, 2, 256 << 10);
+    store(&mut plane, |_| {});
+    let (usage, files) = (plane.archive.usage(), bytes_in(folder.path()));
+    assert!(files.abs_diff(usage.log_bytes + usage.reserve_bytes) < 1 << 10, "{usage:?}");
+    assert!(plane.checkpointing.step());
+    let written = plane.archive.checkpoint().bytes();
+    let known = usage.next_checkpoint_bytes;
+    assert!((written..written * 5 / 4 + (16 << 10)).contains(&known), "{written}, {usage:?}");
+}

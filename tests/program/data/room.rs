@@ -214,6 +214,34 @@ fn full_of_jobs(data: &Data, has_filler: bool) -> (Server, QueueId) {
 
 #[ignore = "needs namespaces"]
 #[test]
+fn a_disk_that_fills_up_with_retries_lets_their_queue_be_deleted() {
+    for has_filler in [false, true] {
+        let data = Data::new();
+        let (server, jobs) = full_of_jobs(&data, has_filler);
+        let client = server.client();
+        let many = TakeOptions { messages_max: 500, ..TakeOptions::default() };
+        while let Some(taken) = Some(client.take(jobs, &many).unwrap()).filter(|it| !it.is_empty())
+        {
+            // Neighbours with different times need the most room.
+            for odd in 0..2 {
+                let ranges =
+                    Vec::from_iter(taken.messages().skip(odd).step_by(2).map(|it| it.range()));
+                let later = Retry::After(Duration::from_secs(3_600 << odd));
+                if !ranges.is_empty() {
+                    client.nack_with(&taken, &ranges, later).expect("returned");
+                }
+            }
+        }
+        client.delete(jobs).expect("deleted");
+        let inside = format!("/proc/{}/root{}", server.pid(), data.path().display());
+        within("the files of the jobs are freed", PATIENCE, || {
+            !Path::new(&inside).join("log-0000000001-0.ringway").exists()
+        });
+    }
+}
+
+#[ignore = "needs namespaces"]
+#[test]
 fn a_disk_that_fills_up_with_queues_keeps_room_for_consumers() {
     let data = Data::new();
     let (server, jobs) = full_of_jobs(&data, true);

@@ -10,6 +10,9 @@
 //! | a share of the shard's fixed reserve | acknowledgements give it back, and retries use it up |
 //! | messages that are ready again | they have their room already |
 //! | one message after a second without a new retry, more for each acknowledgement | it is slow |
+//!
+//! Even slow growth would outgrow the checkpoint in the end, and then no file could be freed. When
+//! its room is used up, only the smallest share and the second rule are left.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -43,6 +46,8 @@ pub(crate) struct Reserve {
     pub room: Cell<usize>,
     pub memory_room: Cell<usize>,
     fixed: Cell<usize>,
+    /// Whether the checkpoint has no room even for the fixed reserve.
+    is_used_up: Cell<bool>,
     /// In a shortage, the fewest messages that were leased in it. These have their room.
     covered: Cell<Option<usize>>,
     /// The pieces of delayed messages that the shortage has added.
@@ -52,8 +57,8 @@ pub(crate) struct Reserve {
 impl Default for Reserve {
     fn default() -> Self {
         let [room, memory_room] = [usize::MAX; 2].map(Cell::new);
-        let (fixed, covered, added) = Default::default();
-        Self { room, memory_room, fixed, covered, added }
+        let (fixed, is_used_up, covered, added) = Default::default();
+        Self { room, memory_room, fixed, is_used_up, covered, added }
     }
 }
 
@@ -65,6 +70,7 @@ impl Reserve {
         self.memory_room.set(share(room.memory_bytes / MEMORY_BYTES));
         self.room.set(share(room.checkpoint_bytes / CHECKPOINT_BYTES).min(self.memory_room.get()));
         self.fixed.set((RETRY_RESERVE_MAX / shards).max(RETRY_RESERVE_MIN));
+        self.is_used_up.set(room.checkpoint_bytes == 0);
         leased < self.room.get() && self.covered.take().is_some()
     }
 
@@ -124,9 +130,9 @@ impl Conduct {
         // A group leaves as much of the reserve to other groups as it uses itself.
         let used = held.saturating_sub(self.older);
         let share = reserve.unused(leased).saturating_sub(used) / 2;
-        let share = share.max(RETRY_RESERVE_MIN.saturating_sub(used));
+        let least = RETRY_RESERVE_MIN.saturating_sub(used).max(self.admitted - held);
         let earned = if now_ns < self.resumes_ns { 0 } else { self.earned(load, reserve) };
-        share.max(self.admitted - held).max(earned)
+        if reserve.is_used_up.get() { least } else { least.max(share).max(earned) }
     }
 
     fn earned(&mut self, load: Load, reserve: &Reserve) -> usize {

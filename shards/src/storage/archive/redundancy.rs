@@ -42,7 +42,8 @@ impl Archive {
         let Some(file) = checkpoint.file() else { return };
         let written = if bytes <= bytes_max && fits(bytes) {
             private::open_data(&path).and_then(|mut to| copy(file, &mut to))
-        } else if fits(PARITY_BYTES as u64) {
+        } else if fits(PARITY_BYTES as u64) || PARITY_BYTES as u64 <= bytes.min(room.free_bytes) {
+            // A full disk keeps it too, until a checkpoint needs the room.
             let open = file.open().map_err(io::Error::other);
             let parity = open.and_then(|it| Parity::of(&it, file.stored.header, file.length()));
             parity.and_then(|it| Parity::write(self.folder.path(), &[it])).map(drop)

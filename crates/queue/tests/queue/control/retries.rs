@@ -104,7 +104,7 @@ fn a_retry_needs_few_bytes_while_it_is_delayed_or_ready_and_at_a_start() {
 
 #[test]
 fn without_room_only_consumers_that_fail_are_held_back() {
-    for room in [RetryRoom { memory_bytes: 0, ..ROOM }, RetryRoom { checkpoint_bytes: 0, ..ROOM }] {
+    for room in [RetryRoom { memory_bytes: 0, ..ROOM }, RetryRoom { checkpoint_bytes: 1, ..ROOM }] {
         let (mut shop, mut returned) = (Shop::with("", options()), 0);
         shop.stage.store.set_retry_room(room);
         for number in 0..8 {
@@ -128,6 +128,19 @@ fn without_room_only_consumers_that_fail_are_held_back() {
         shop.put("a", &[], MESSAGES).unwrap();
         assert_eq!(shop.take(MESSAGES).1.len() == MESSAGES as usize, room.memory_bytes > 0);
     }
+}
+
+#[test]
+fn retries_stop_growing_when_the_checkpoint_has_no_room_left() {
+    let mut shop = Shop::with("", options());
+    shop.stage.store.set_retry_room(RetryRoom { checkpoint_bytes: 0, ..ROOM });
+    shop.put("a", &[], MESSAGES).unwrap();
+    assert!(shop.return_all() <= 100 + RETRY_RESERVE_MIN as u32);
+    shop.stage.advance(60_000);
+    assert_eq!(shop.return_all(), 0);
+    (0..4).for_each(|_| shop.stage.advance(HOUR_MS.into()));
+    shop.ack_all();
+    assert_eq!(shop.stage.store.messages(), 0);
 }
 
 #[test]
