@@ -97,6 +97,13 @@ impl Store {
         }
         if now_ns.abs_diff(tidy_ns) >= TIDY_NS {
             self.books.follower_ns[1] = now_ns;
+            // Its timers do not fire.
+            let now_ms = self.segments.changes.now.ms();
+            let remembering = self.catalog.iter().filter(|queue| queue.memory.is_some());
+            for slot in Vec::from_iter(remembering.map(|queue| queue.id.slot() as u32)) {
+                let memory = self.catalog.at_mut(slot).memory();
+                while memory.forget_old(now_ms) {}
+            }
             self.shrink_tables();
         }
     }

@@ -331,6 +331,11 @@ impl Changes {
         self.begin(None);
     }
 
+    /// Records the time as safely as the messages of the queue in a slot.
+    pub fn record_time_for(&mut self, queue: u32) {
+        self.begin(Some(queue));
+    }
+
     /// Exchanges the buffer for recorded changes. Both buffers must be empty.
     pub fn swap_buffer(&mut self, buffer: &mut Vec<u8>) {
         if let Some(recorded) = &mut self.recorded {

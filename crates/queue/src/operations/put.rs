@@ -628,8 +628,8 @@ impl Store {
     pub(crate) fn look_at_memory(&mut self, slot: u32, now: Now) {
         let queue = self.catalog.at_mut(slot);
         queue.rare().memory = None;
-        if let Some(memory) = &mut queue.memory {
-            memory.forget_old(now.ms());
+        if queue.memory.as_mut().is_some_and(|memory| memory.expire(now.ms())) {
+            self.segments.changes.record_time_for(slot);
         }
         self.watch_memory(slot);
     }

@@ -28,11 +28,16 @@ const FORGOTTEN_PER_LOOK_MAX: usize = 64;
 /// Bytes of the change that tells the time of the following ones.
 const TIME_BYTES: usize = 17;
 
+/// Forgotten bytes for which no time is recorded, beside a small share of the remembered ones.
+const UNRECORDED_BYTES_MAX: u64 = 2 << 10;
+
 /// A queue's record of earlier puts.
 #[derive(Debug)]
 pub(crate) struct Memory {
     pub window: Window,
     pub producers: Producers,
+    /// Bytes that a timer has forgotten. Checkpoints have them until the log has a later time.
+    unrecorded_bytes: u64,
 }
 
 /// Returns the limits for producers of a queue with these options.
@@ -50,7 +55,7 @@ fn producers_config(options: &QueueOptions) -> ProducersConfig {
 impl Memory {
     pub fn new(options: &QueueOptions, seed: u64) -> Self {
         let window = Window::new(seed, options.dedup_ms.into(), options.dedup_messages());
-        Self { window, producers: Producers::new(producers_config(options)) }
+        Self { window, producers: Producers::new(producers_config(options)), unrecorded_bytes: 0 }
     }
 
     pub fn heap_bytes(&self) -> usize {
@@ -59,6 +64,7 @@ impl Memory {
 
     pub fn checkpoint_bytes(&self) -> u64 {
         (self.window.checkpoint_bytes() + self.producers.checkpoint_bytes()) as u64
+            + self.unrecorded_bytes
     }
 
     /// Applies changed options of the queue.
@@ -86,6 +92,19 @@ impl Memory {
         self.window.shrink();
         self.producers.shrink();
         budget == 0
+    }
+
+    /// Like [`Memory::forget_old`]. Returns true if the caller has to record the time, so that
+    /// checkpoints forget too.
+    pub(crate) fn expire(&mut self, now_ms: u64) -> bool {
+        let before = self.checkpoint_bytes();
+        self.forget_old(now_ms);
+        self.unrecorded_bytes += before.saturating_sub(self.checkpoint_bytes());
+        let is_much = self.unrecorded_bytes > before / 16 + UNRECORDED_BYTES_MAX;
+        if is_much {
+            self.unrecorded_bytes = 0;
+        }
+        is_much
     }
 
     /// Returns when [`Memory::forget_old`] has something to do next.
