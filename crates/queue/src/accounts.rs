@@ -124,7 +124,8 @@ impl Store {
             let queue = segment.is_in_log().then(|| catalog.find(segment.queue)).flatten();
             let mut new = segment.share(queue.map(|queue| queue.id));
             if let Some(queue) = queue.filter(|queue| !queue.options.level.is_memory()) {
-                let is_plain = !queue.has_attributes && !queue.name.is_dead_letter();
+                let is_plain =
+                    !queue.has_attributes && !queue.has_headers && !queue.name.is_dead_letter();
                 segment.add_rows(&mut new, is_plain, segment_bytes()[0] as u32, &mut books.reader);
             }
             (segment.is_changed, counted) = (false, counted + 1);

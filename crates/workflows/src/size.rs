@@ -25,6 +25,7 @@ pub struct Size {
 
 impl Size {
     /// Returns the size of state without payloads.
+    #[inline(always)]
     pub const fn new(heap: usize, checkpoint: usize) -> Self {
         Self { heap, checkpoint, stored: 0 }
     }
@@ -33,6 +34,7 @@ impl Size {
 impl Add for Size {
     type Output = Self;
 
+    #[inline(always)]
     fn add(self, Self { heap, checkpoint, stored }: Self) -> Self {
         let stored = self.stored + stored;
         Self { heap: self.heap + heap, checkpoint: self.checkpoint + checkpoint, stored }
@@ -42,6 +44,7 @@ impl Add for Size {
 impl Sub for Size {
     type Output = Self;
 
+    #[inline(always)]
     fn sub(self, Self { heap, checkpoint, stored }: Self) -> Self {
         let stored = self.stored - stored;
         Self { heap: self.heap - heap, checkpoint: self.checkpoint - checkpoint, stored }

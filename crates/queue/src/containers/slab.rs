@@ -143,7 +143,7 @@ impl<T> Index<u32> for Slab<T> {
 }
 
 impl<T> IndexMut<u32> for Slab<T> {
-    #[inline]
+    #[inline(always)]
     fn index_mut(&mut self, slot: u32) -> &mut T {
         &mut self.slots[slot as usize]
     }
@@ -163,10 +163,11 @@ macro_rules! index_by_slot {
         }
 
         impl std::ops::IndexMut<u32> for $owner {
-            #[inline]
+            #[inline(always)]
             fn index_mut(&mut self, slot: u32) -> &mut $object {
-                $(self.$tracker.note(&mut self.slots[slot].is_changed, slot);)?
-                &mut self.slots[slot]
+                let object = &mut self.slots[slot];
+                $(self.$tracker.note(&mut object.is_changed, slot);)?
+                object
             }
         }
     };

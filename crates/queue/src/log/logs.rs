@@ -115,7 +115,7 @@ impl Logs {
     }
 
     /// Returns the log that contains a message.
-    #[inline]
+    #[inline(always)]
     pub fn of_mut(&mut self, sequence: u64) -> &mut Log {
         self.at_mut(priority_of(sequence))
     }

@@ -243,7 +243,7 @@ impl Segment {
     }
 
     /// Returns the number of bytes appended, including those of dead records.
-    #[inline]
+    #[inline(always)]
     pub fn len(&self) -> u32 {
         match &self.outline {
             None => self.memory().len() as u32,

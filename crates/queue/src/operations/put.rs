@@ -257,7 +257,7 @@ impl Queue {
 
     /// Returns true if a put fits the queue's limits for certain. It may also fit if this returns
     /// false: see [`find_room`].
-    #[inline]
+    #[inline(always)]
     fn has_room(&self, wanted: Wanted) -> bool {
         self.logs.live() + wanted.messages <= self.options.messages_max
             && self.used_bytes() + wanted.bytes <= self.options.bytes_max

@@ -352,7 +352,7 @@ impl Queue {
     }
 
     /// Returns true if no message needs to be examined before its delivery.
-    #[inline]
+    #[inline(always)]
     pub fn is_taken_in_order(&self) -> bool {
         self.logs.is_single() && self.keys.is_none() && !self.is_mortal() && !self.controls_takes()
     }

@@ -49,7 +49,7 @@ pub(crate) struct Queue {
     pub mortal: bool,
     /// Whether a message may have a header, and so a caller or a limit of attempts.
     pub has_headers: bool,
-    /// Whether a message may have any attribute.
+    /// Whether a message may have an attribute that decides how it is queued.
     pub has_attributes: bool,
     /// Whether an administrator has named a limit on messages or bytes, which SQS must not lift.
     pub has_chosen_limits: bool,
