@@ -3,12 +3,17 @@
 
 use super::measure;
 use crate::containers::slab::NIL;
+use crate::limits::SEGMENT_BYTES;
 use crate::log::blobs::Blob;
+use crate::log::segments::segment_bytes;
 use crate::store::Store;
 
 /// The allowances of a store. Most of the first is for the roots of empty trees.
 const MEMORY_ALLOWANCE_BYTES: u64 = 64 << 10;
 const CHECKPOINT_ALLOWANCE_BYTES: u64 = 32 << 10;
+/// The account allows for other borders of segments in the checkpoint. That outweighs the one or
+/// two messages in the tiny segments of a trial.
+const TINY_SEGMENT_BYTES: u64 = 160;
 
 impl Store {
     /// Counts, and panics if a change has passed unnoticed. Visits all objects.
@@ -32,7 +37,14 @@ impl Store {
     /// Panics unless the account fits a checkpoint that has so many bytes of the current state.
     pub fn check_checkpoint(&mut self, written_bytes: u64) {
         self.check_accounts();
-        judge("a checkpoint", self.checkpoint_bytes(), written_bytes, CHECKPOINT_ALLOWANCE_BYTES);
+        let is_trial = segment_bytes() != SEGMENT_BYTES;
+        let tiny = if is_trial { TINY_SEGMENT_BYTES * self.segments.slots.len() as u64 } else { 0 };
+        judge(
+            "a checkpoint",
+            self.checkpoint_bytes(),
+            written_bytes,
+            CHECKPOINT_ALLOWANCE_BYTES + tiny,
+        );
     }
 
     /// Panics unless the account fits the allocator. `weigh` returns the bytes that a call frees.
