@@ -32,6 +32,9 @@ const REST_STEPS: u64 = 48;
 pub fn play(year: Year, shards: Option<usize>, heap_bytes: fn() -> u64) -> Checked {
     // A small shop would need months to fill a segment of the usual sizes.
     let trial = Trial::default().with(Size::SmallSegment, 8 << 10);
+    // Each checkpoint is then written in slices, and compared with a whole replay.
+    let slice_bytes = year.seed.is_multiple_of(3).then_some(500 * year.orders as u32);
+    let trial = slice_bytes.into_iter().fold(trial, |it, bytes| it.with(Size::Slice, bytes));
     trial.with(Size::MiddleSegment, 20 << 10).run(|| play_in_trial(year, shards, heap_bytes)).0
 }
 

@@ -205,12 +205,7 @@ impl Store {
                 self.controlled.scheduled.insert(slot);
                 queue.control().schedules.apply(change).ok_or(UNFIT)
             }
-            _ => {
-                queue.jobs().apply(change).ok_or(UNFIT)?;
-                // A store that follows has no timers.
-                queue.jobs().shrink_now();
-                Ok(())
-            }
+            _ => queue.jobs().apply(change).ok_or(UNFIT),
         }
     }
 

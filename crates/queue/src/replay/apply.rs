@@ -39,7 +39,12 @@ impl Store {
         self.segments.changes.follows = true;
         let mut reader = Reader::new(changes);
         while !reader.is_empty() {
-            self.apply_one(Change::decode_series(&mut reader)?)?;
+            let change = Change::decode_series(&mut reader)?;
+            self.apply_one(change)?;
+            // No timer of this store does that. Slices must not, since they know jobs by slots.
+            if let Change::JobsForgotten { queue, .. } | Change::JobNoted { queue, .. } = change {
+                self.catalog.at_mut(queue).jobs().shrink_now();
+            }
         }
         self.shed_applied();
         Ok(())

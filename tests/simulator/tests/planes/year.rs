@@ -14,7 +14,7 @@ fn check(flags: &[&str], failures: &[&str]) {
 
 #[test]
 fn a_server_that_restarts_each_week_does_not_age() {
-    check(&["--seed=1", "--shards=2"], &[]);
+    check(&["--seed=3", "--shards=2"], &[]);
 }
 
 #[test]

@@ -167,3 +167,24 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn slices_keep_the_results_of_jobs_that_outlive_a_burst() {
+    let mut shop = Shop::new(r#""track_ms": 50000"#);
+    for (burst, jobs) in [300, 10, 10].into_iter().enumerate() {
+        for job in 0..jobs {
+            shop.put("x", &[id(&format!("{burst}-{job}"))], 1).unwrap();
+            let (lease, _) = shop.take(1);
+            shop.report(lease, Outcome::Done(b"result"));
+            shop.ack(lease, 0);
+        }
+        shop.pass_seconds(20);
+    }
+    shop.pass_seconds(20);
+    assert!(shop.job("1-9").is_none() && shop.job("2-0").is_some());
+    shop.stage.store.append_changes(&mut shop.log);
+    let config = ringway_queue::StoreConfig::for_checkpoints(QueueOptions::default(), 1);
+    for slice_bytes in [20_000, 50_000, 100_000] {
+        crate::support::sliced::checkpoint(config, std::slice::from_ref(&shop.log), slice_bytes);
+    }
+}
