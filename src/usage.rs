@@ -11,6 +11,7 @@ use serde_json::json;
 
 use crate::failure::Outcome;
 use crate::output::print_line;
+use crate::units::count;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -31,7 +32,7 @@ pub struct UsageArguments {
     #[arg(long, value_enum, default_value_t = Resource::Memory)]
     by: Resource,
     /// Number of queues in the table
-    #[arg(long, value_name = "COUNT", default_value_t = 10)]
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = count::<usize>)]
     top: usize,
     #[command(flatten)]
     session: SessionArguments,

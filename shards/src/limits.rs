@@ -298,7 +298,11 @@ pub const RETRIES_PERCENT: u64 = 85;
 pub(crate) const SCARCE_PERCENT: u64 = 50;
 /// Usage in percent from which the queues that deduplicate are refused, if they have most of it.
 pub(crate) const SHED_DEDUP_PERCENT: u64 = 70;
-/// That concerns the queues whose deduplication has this fraction of the budget.
+/// They are also refused if their memory exceeds these bytes, and this fraction of the room on the
+/// disk. That has each id in the checkpoint, in its copy, and in the reserve for the next one.
+pub(crate) const DEDUP_BYTES_MIN: u64 = 1 << 20;
+pub(crate) const DEDUP_DISK_DIVISOR: u64 = 5;
+/// That concerns the queues whose deduplication has this fraction of the budget, or of that room.
 pub(crate) const LARGE_DEDUP_DIVISOR: u64 = 1_024;
 /// Bytes by which the process must have grown, so that an idle shard lets the allocator release.
 pub(crate) const RELEASED_BYTES_MIN: u64 = 1 << 20;

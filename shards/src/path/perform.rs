@@ -115,8 +115,8 @@ pub struct Performer {
     pub shed: Shed,
     /// The memory budget of the plane in bytes.
     pub budget_bytes: u64,
-    /// Whether the queues that deduplicate are refused, because they have most of the memory.
-    pub(crate) sheds_dedup: bool,
+    /// While deduplication fills the memory or the disk, queues with so much of it are refused.
+    pub(crate) dedup_bytes_max: Option<u64>,
     /// The budget and the files of the host, for the report of their usage.
     pub(crate) budget: Option<Arc<Budget>>,
     pub(crate) archives: Vec<Weak<Archive>>,
@@ -219,7 +219,7 @@ impl Performer {
             lifts_limits: true,
             draining: false,
             shed: Shed::Nothing,
-            sheds_dedup: false,
+            dedup_bytes_max: None,
             budget: None,
             archives: Vec::new(),
             budget_bytes: u64::MAX,
@@ -797,7 +797,11 @@ impl Performer {
         {
             return Err(why);
         }
-        if self.shed == Shed::Growth || self.sheds_dedup { self.may_grow(queue) } else { Ok(()) }
+        if self.shed == Shed::Growth || self.dedup_bytes_max.is_some() {
+            self.may_grow(queue)
+        } else {
+            Ok(())
+        }
     }
 
     /// Refuses a put while the server is draining or short of memory. This check is for puts whose

@@ -4,9 +4,10 @@ use ringway_protocol::{Code, Rejection};
 
 use super::Shard;
 use crate::limits::{
-    MEMORY_LOOK_NS, QUIET_BYTES_MAX, QUIET_NS, RELEASED_BYTES_MIN, RESERVE_LOOK_NS,
-    RESERVE_LOOK_QUEUES, RETRIES_PERCENT, SCARCE_PERCENT, SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT,
-    SMALL_REQUEST_BYTES, UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
+    DEDUP_BYTES_MIN, DEDUP_DISK_DIVISOR, LARGE_DEDUP_DIVISOR, MEMORY_LOOK_NS, QUIET_BYTES_MAX,
+    QUIET_NS, RELEASED_BYTES_MIN, RESERVE_LOOK_NS, RESERVE_LOOK_QUEUES, RETRIES_PERCENT,
+    SCARCE_PERCENT, SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
+    UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
 };
 use crate::queue::RetryRoom;
 use crate::queue::stores::Scarce;
@@ -92,12 +93,12 @@ impl<W: World> Shard<W> {
         let is_idle = performer
             .stores
             .keep_accounts(Scarce { memory: used > SCARCE_PERCENT * percent, disk });
-        // Deduplication can be neither forgotten nor consumed, so it is refused before all else.
         let dedup =
             config.budget.count_dedup(&mut counted.dedup_bytes, performer.stores.dedup_bytes());
-        performer.sheds_dedup = used > SHED_DEDUP_PERCENT * percent && dedup > used / 2;
         let lowest = counted.lowest_bytes.insert(counted.lowest_bytes.unwrap_or(used).min(used));
         let has_grown = used > *lowest + RELEASED_BYTES_MIN;
+        self.performer.dedup_bytes_max =
+            self.room_filled_by(dedup).map(|it| it / LARGE_DEDUP_DIVISOR);
         if self.ends_quiet_period() || is_idle {
             self.release_buffers();
             if has_grown {
@@ -105,6 +106,18 @@ impl<W: World> Shard<W> {
                 self.world.release_free_memory();
             }
         }
+    }
+
+    /// Returns the size of the memory or of the disk, if so much deduplication is filling it. Its
+    /// ids can be neither forgotten nor consumed, so they are refused before all else.
+    fn room_filled_by(&self, dedup_bytes: u64) -> Option<u64> {
+        let (bytes, used) = (self.config.budget.bytes(), self.config.budget.used());
+        if used > bytes / 100 * SHED_DEDUP_PERCENT && dedup_bytes > used / 2 {
+            return Some(bytes);
+        }
+        let loader = self.loader.as_ref().filter(|_| dedup_bytes > DEDUP_BYTES_MIN)?;
+        let [bytes, used, _] = loader.archive().room_for_history(self.proposer.is_some(), false);
+        (used > bytes / 4 && dedup_bytes > bytes / DEDUP_DISK_DIVISOR).then_some(bytes)
     }
 
     /// Returns true once after each period with little traffic. A shard with a schedule or a

@@ -119,3 +119,15 @@ fn history_in_memory_is_forgotten_oldest_first() {
     client.job(queue, "@650").expect("the latest outcomes stay");
     until("a put is accepted", || client.put(queue, &["job"]).is_ok());
 }
+
+#[test]
+fn instances_that_fill_the_memory_can_finish() {
+    let server = Server::start(&["--shards=1", "--spin=0s", "--memory=64MiB"]);
+    let client = server.client();
+    let flow = client.workflow("orders");
+    flow.define("[pay]\nqueue = 'payments'\n").expect("defined");
+    let started = (0..9_000).take_while(|id| flow.start(&id.to_string(), &[b'x'; 50_000]).is_ok());
+    assert!((100..9_000).contains(&started.count()), "the memory limits them");
+    let payments = client.open("payments").expect("it has the steps");
+    (0..50).for_each(|_| finish_next(&client, payments, &Outcome::Done(b"paid")));
+}

@@ -11,6 +11,7 @@ use ringway_simulator::canary::Canary;
 use ringway_simulator::compare::compare;
 use ringway_simulator::reach;
 use ringway_simulator::run::{Options, STEPS_DEFAULT, expects_panic, run};
+use ringway_simulator::shards_under_test::WEIGH;
 use ringway_simulator::year;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
@@ -88,6 +89,13 @@ fn canary(word: &str) -> Result<Canary, String> {
 }
 
 fn main() -> ExitCode {
+    WEIGH.get_or_init(|| {
+        |call| {
+            let region = stats_alloc::Region::new(ALLOCATOR);
+            call();
+            (region.change().bytes_deallocated - region.change().bytes_allocated) as u64
+        }
+    });
     let arguments = Arguments::parse();
     if arguments.year {
         return play_years(&arguments);

@@ -37,6 +37,10 @@ impl Store {
     /// Panics unless the account fits a checkpoint that has so many bytes of the current state.
     pub fn check_checkpoint(&mut self, written_bytes: u64) {
         self.check_accounts();
+        // Purged and deleted messages count until later turns have freed them.
+        if !self.purges.is_empty() || self.catalog.next_deleted().is_some() {
+            return assert!(self.checkpoint_bytes() >= written_bytes, "a checkpoint is counted");
+        }
         let is_trial = segment_bytes() != SEGMENT_BYTES;
         let tiny = if is_trial { TINY_SEGMENT_BYTES * self.segments.slots.len() as u64 } else { 0 };
         judge(

@@ -183,6 +183,10 @@ impl Store {
             memory.set_limits(&options, now);
         }
         queue.logs.keep(&mut self.segments, options.keeps());
+        // The ids may be due sooner now.
+        if let Some(timer) = queue.known_rare().and_then(|rare| rare.memory) {
+            self.wheel.rearm(timer, now.ns);
+        }
         before
     }
 

@@ -284,3 +284,23 @@ fn a_quota_counts_the_queues_of_all_partitions() {
     shard.rest();
     shard.put(7, 10);
 }
+
+#[test]
+fn accounts_catch_up_in_steps_and_then_let_the_shard_sleep() {
+    let stores = Stores::new(Partitions::new(2, 1), 0, StoreConfig { queues_max: 300, ..config() });
+    let mut shard = Shard { stores, queues: Vec::new(), ns: 0 };
+    (0..300)
+        .for_each(|number| _ = shard.stores.at(1).declare(&format!("q{number}"), None).unwrap());
+    let mut counted = Vec::new();
+    while counted.len() < 100 {
+        shard.turn();
+        shard.stores.keep_accounts(Default::default());
+        counted.push(shard.stores.get_at(1).checkpoint_bytes());
+        let Some(at_ns) = shard.stores.accounts_deadline() else { break };
+        shard.ns = at_ns;
+    }
+    assert!(counted.len() < 100 && shard.ns < 60_000_000_000, "the tidying ends");
+    shard.stores.at(1).count_all();
+    assert_eq!(counted.last(), Some(&shard.stores.get_at(1).checkpoint_bytes()));
+    assert!(2 * counted[0] < counted[counted.len() - 1], "{counted:?}");
+}

@@ -321,7 +321,9 @@ impl Performer {
     }
 
     fn put_steps(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
-        self.may_add_to(put.queue)?;
+        if self.draining || !self.has_room_for_steps(put.queue) {
+            self.may_add_to(put.queue)?;
+        }
         self.stores.of(put.queue).put_steps(put, self.now, &mut self.stored)?;
         self.note_put(put);
         Ok(self.stored.first_sequence())
@@ -329,7 +331,8 @@ impl Performer {
 
     fn put_answer(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
         // Like a dead letter, it may use the room that puts have left on a full disk.
-        if let Err(why) = self.may_store_in(put.queue)
+        if !self.has_room_for_result(put)
+            && let Err(why) = self.may_store_in(put.queue)
             && (why.code != Code::ResourceExhausted
                 || !self.stores.journal().claim_room(put.records.as_bytes().len()))
         {

@@ -129,7 +129,7 @@ impl Performer {
         if records.check_put().is_err()
             || records.tags().meets(Tags::BLOB)
             || self.shed != Shed::Nothing
-            || self.sheds_dedup
+            || self.dedup_bytes_max.is_some()
         {
             return false;
         }

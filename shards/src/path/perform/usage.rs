@@ -3,12 +3,18 @@
 use std::sync::Weak;
 
 use ringway_jobs::usage::{HostUsage, Usage};
+use ringway_protocol::request::Put;
 use ringway_protocol::{Code, Permission, QueueId, Rejection};
 
 use super::Performer;
-use crate::limits::{LARGE_DEDUP_DIVISOR, LARGE_QUEUE_DIVISOR};
+use crate::limits::LARGE_QUEUE_DIVISOR;
 use crate::origin::UserId;
 use crate::shedding::Shed;
+
+/// While puts are refused, results of steps up to so many bytes are accepted.
+const SHORT_RESULT_BYTES: usize = 4 << 10;
+/// So are steps for a queue that has less than this fraction of the budget.
+const FEW_STEPS_DIVISOR: u64 = 256;
 
 const TOO_LARGE_BY_NOW: Rejection = Rejection::new(
     Code::Overloaded,
@@ -16,8 +22,8 @@ const TOO_LARGE_BY_NOW: Rejection = Rejection::new(
 );
 const REMEMBERS_TOO_MUCH: Rejection = Rejection::new(
     Code::Overloaded,
-    "the server is short of memory for deduplication: wait, shorten the queue's --dedup, or raise \
-    --memory",
+    "the server is short of room for deduplication: wait, shorten the queue's --dedup, or give it \
+    more memory or disk",
 );
 
 impl Performer {
@@ -25,13 +31,33 @@ impl Performer {
     #[cold]
     pub(super) fn may_grow(&self, queue: QueueId) -> Result<(), Rejection> {
         let (store, budget) = (self.stores.get(queue), self.budget_bytes);
-        if self.sheds_dedup && store.dedup_bytes(queue)? >= budget / LARGE_DEDUP_DIVISOR {
+        if let Some(bytes_max) = self.dedup_bytes_max
+            && store.dedup_bytes(queue)? >= bytes_max
+        {
             return Err(self.count_shed(REMEMBERS_TOO_MUCH));
         }
         if self.shed == Shed::Growth && store.needed_bytes(queue)? >= budget / LARGE_QUEUE_DIVISOR {
             return Err(self.count_shed(TOO_LARGE_BY_NOW));
         }
         Ok(())
+    }
+
+    /// Returns true if the result of a step is accepted although memory is short. Only results end
+    /// the instances that have filled it.
+    pub(super) fn has_room_for_result(&self, put: &Put<'_>) -> bool {
+        let is_short = put.records.as_bytes().len() <= SHORT_RESULT_BYTES;
+        self.shed > Shed::Nothing
+            && self.shed <= if is_short { Shed::Puts } else { Shed::Growth }
+            && self.not_stored.is_none()
+            && self.stores.get(put.queue).has_workflow(put.queue)
+    }
+
+    /// Returns true if a queue gets a few steps of such instances although puts are refused.
+    pub(super) fn has_room_for_steps(&self, queue: QueueId) -> bool {
+        let is_small = |bytes| bytes < self.budget_bytes / FEW_STEPS_DIVISOR;
+        self.shed == Shed::Puts
+            && self.not_stored.is_none()
+            && self.stores.get(queue).needed_bytes(queue).is_ok_and(is_small)
     }
 
     /// Returns a page of the accounts of a partition.

@@ -37,6 +37,8 @@ impl Replay<'_> {
         let stores = [sliced, whole].map(|it| self.store_with(&it).expect("a state fits"));
         let mut needed = BTreeSet::new();
         stores[0].visit_payloads(|run| needed.extend(payloads(run)));
+        // The upload of a deleted queue keeps its place for one more checkpoint.
+        named.retain(|it| !matches!(it.0, Key::Blob(_)) || needed.contains(it));
         assert_eq!(named, needed, "the payloads that slices name, then those of their state");
         assert_eq!(BTreeSet::from_iter(&queues), BTreeSet::from_iter(&stores[1].queue_ids()));
         let [sliced, whole] = stores.map(facts);
