@@ -13,7 +13,7 @@ const MEMORY_ALLOWANCE_BYTES: u64 = 64 << 10;
 const CHECKPOINT_ALLOWANCE_BYTES: u64 = 32 << 10;
 /// The account allows for other borders of segments in the checkpoint. That outweighs the one or
 /// two messages in the tiny segments of a trial.
-const TINY_SEGMENT_BYTES: u64 = 160;
+const TINY_SEGMENT_BYTES: u64 = 320;
 
 impl Store {
     /// Counts, and panics if a change has passed unnoticed. Visits all objects.
