@@ -254,12 +254,13 @@ pub fn fill_in<E: From<Rejection>>(
     (out, bytes_max): (&mut Vec<u8>, usize),
     mut read: impl FnMut(StoredRun, &mut Vec<u8>) -> Result<(), E>,
 ) -> Result<usize, E> {
-    let (mut reader, mut bytes, mut time_ms) = (Reader::new(changes), Vec::new(), 0);
+    let (mut reader, mut bytes, mut pending_ms) = (Reader::new(changes), Vec::new(), 0);
     let mut load = |key, first, count, bytes: &mut Vec<u8>| {
         bytes.clear();
         read(StoredRun { key, first, count }, bytes)
     };
-    while !reader.is_empty() && (out.len() < bytes_max || time_ms > 0) {
+    while !reader.is_empty() && (out.len() < bytes_max || pending_ms > 0) {
+        let mut time_ms = std::mem::take(&mut pending_ms);
         match Change::decode(&mut reader)? {
             Change::Outlined { queue, mut sequence, mut rows } => {
                 while !rows.is_empty() {
@@ -274,7 +275,6 @@ pub fn fill_in<E: From<Rejection>>(
                     Change::Held { queue, sequence, count, records: &bytes }.encode(out);
                     sequence += u64::from(count);
                 }
-                time_ms = 0;
             }
             Change::OutlinedChunk { queue, blob, offset, total, length } => {
                 load(Key::Blob(blob.0), offset, length, &mut bytes)?;
@@ -287,7 +287,6 @@ pub fn fill_in<E: From<Rejection>>(
             }
             Change::Returned { queue, group, rows } => {
                 unpack(queue, group, rows)?.iter().for_each(|change| change.encode(out));
-                time_ms = 0;
             }
             Change::OutlinedHistory { queue, kind, position, length } => {
                 bytes.clear();
@@ -298,7 +297,7 @@ pub fn fill_in<E: From<Rejection>>(
                     .encode(out);
             }
             other => {
-                time_ms = if let Change::Time { ns, .. } = other { ns / 1_000_000 } else { 0 };
+                pending_ms = if let Change::Time { ns, .. } = other { ns / 1_000_000 } else { 0 };
                 other.encode(out);
             }
         }
@@ -506,5 +505,28 @@ impl Store {
     /// Calls `visit` for all stored bytes that the state of the store needs, in any order.
     pub fn visit_payloads(&self, mut visit: impl FnMut(StoredRun)) {
         self.visit_weighed(|run, _| visit(run));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filled_piece_ends_at_its_limit_with_each_kind_of_payload() {
+        let (queue, length) = (QueueId(1), 1_000);
+        for change in [
+            Change::OutlinedChunk { queue: 1, blob: BlobId(1), offset: 0, total: 0, length },
+            Change::OutlinedHistory { queue, kind: 1, position: 0, length },
+        ] {
+            let (mut changes, mut out) = (Vec::new(), Vec::new());
+            time_at(7).encode(&mut changes);
+            (0..100).for_each(|_| change.encode(&mut changes));
+            let used = fill_in(&changes, (&mut out, 2_500), |run, bytes| {
+                bytes.resize(run.count as usize, 0);
+                Ok::<_, Rejection>(())
+            });
+            assert!(used.unwrap() < changes.len() && (3_000..4_000).contains(&out.len()));
+        }
     }
 }
