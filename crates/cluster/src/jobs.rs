@@ -20,7 +20,7 @@ use ringway_shards::storage::groups::Replicas;
 use ringway_shards::storage::receiving::Receiver;
 use ringway_shards::storage::replicated::{CLUSTER, MEMBERS};
 use ringway_shards::storage::upkeep::Upkeep;
-use ringway_shards::storage::writer::CheckpointWriter;
+use ringway_shards::storage::writer::{CheckpointWriter, Survivors};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
@@ -166,8 +166,12 @@ pub struct Worker {
     upkeep: Upkeep,
     appender: Appender,
     receiving: Option<Receiver>,
+    /// The payloads that the received state needs.
+    survivors: Option<Survivors>,
     /// Whether the last piece of a checkpoint has found the disk full.
     lacked_room: bool,
+    /// Whether the last attempt to free files for it has failed.
+    is_thin: bool,
 }
 
 impl Worker {
@@ -175,7 +179,15 @@ impl Worker {
     pub fn new(archive: Arc<Archive>) -> Self {
         let (upkeep, appender) =
             (Upkeep::new(archive.clone()), Appender::new(archive.uses_huge_pages()));
-        Self { archive, upkeep, appender, receiving: None, lacked_room: false }
+        Self {
+            archive,
+            upkeep,
+            appender,
+            receiving: None,
+            survivors: None,
+            lacked_room: false,
+            is_thin: false,
+        }
     }
 
     /// Does a job, and returns what the node has to know.
@@ -216,7 +228,7 @@ impl Worker {
             Job::Delete(path) => return delete(&path).map(|()| None),
             Job::MarkOutdated => return self.archive.folder().create(OUTDATED, b"").map(|()| None),
             Job::Checkpoint(plan) => {
-                self.receiving = None;
+                (self.receiving, self.survivors) = (None, None);
                 if self.archive.is_full() {
                     // It may need the room of the checkpoint before the last one.
                     self.upkeep.sweep();
@@ -245,8 +257,8 @@ impl Worker {
             Job::Mend(block, bytes) => Done::Mended(block.mend(&bytes)),
             Job::Receive(piece, logs_from) => {
                 let received = self.receive(&piece, logs_from);
-                self.lacked_room = received.as_ref().is_err_and(StorageError::is_full);
-                received.unwrap_or_else(|it| Done::Checkpoint(Err(it)))
+                self.lacked_room = false;
+                received.unwrap_or_else(|error| self.give_up_transfer(error))
             }
         };
         Ok(Some(done))
@@ -279,6 +291,18 @@ impl Worker {
         Ok(())
     }
 
+    /// Drops the checkpoint that is being received. If it has not fitted, tries to write the own
+    /// one again, so that the next transfer has more room.
+    pub fn give_up_transfer(&mut self, error: StorageError) -> Done {
+        (self.receiving, self.lacked_room) = (None, error.is_full());
+        let thinned = self.survivors.take().filter(|_| error.is_full()).and_then(|survivors| {
+            while self.upkeep.sweep() {}
+            survivors.thin(&self.archive).transpose()
+        });
+        self.is_thin = !matches!(thinned, Some(Ok(_)));
+        Done::Checkpoint(thinned.unwrap_or(Err(error)).and_then(Checkpoint::open).map(Box::new))
+    }
+
     fn receive(&mut self, piece: &Piece, logs_from: u64) -> Result<Done, StorageError> {
         let unfit =
             |what: &str| StorageError::at(self.archive.folder().path())(io::Error::other(what));
@@ -287,6 +311,7 @@ impl Worker {
         let mut receiver = match self.receiving.take().filter(|_| !is_first) {
             Some(receiver) => receiver,
             None => {
+                self.survivors = None;
                 let first =
                     parts.next().and_then(|(_, it)| Some((it, Roster::decode(&**it).ok()?)));
                 let (encoded, roster) =
@@ -306,12 +331,20 @@ impl Worker {
             receiver.add_payloads(*partition as u16, Payload { run, bytes })?;
         }
         if piece.next == PAYLOADS {
-            receiver.keep_known();
+            self.survivors = Some(receiver.keep_known());
+            if !std::mem::take(&mut self.is_thin) && receiver.is_tight() {
+                let path = self.archive.folder().path();
+                return Err(StorageError::at(path)(ErrorKind::StorageFull.into()));
+            }
+        }
+        if !(OUTLINED..PAYLOADS).contains(&piece.next) {
+            receiver.check_room()?;
         }
         let missing = receiver.missing().take(if piece.next < PAYLOADS { 0 } else { WANTED_RUNS });
         let missing = Vec::from_iter(missing.map(|(of, run)| Payloads::named(of, run)));
         if piece.next >= PAYLOADS && missing.is_empty() {
             let state = receiver.finish(piece.index, logs_from)?;
+            self.survivors = None;
             return Ok(Done::Checkpoint(Ok(Box::new(Checkpoint::open(state)?))));
         }
         if piece.next == END {

@@ -160,7 +160,7 @@ impl DataFile {
         self.length() / self.links.load(Relaxed)
     }
 
-    /// Returns true if the file has [given up](super::receiving) its payloads.
+    /// Returns true if the file only stands for payloads that were [given up](super::writer).
     pub(super) fn is_hollow(&self) -> bool {
         self.length() == FILE_HEADER_BYTES as u64
     }

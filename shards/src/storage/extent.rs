@@ -293,6 +293,10 @@ impl Extent {
 
     /// Describes damage in these payloads.
     pub fn damage(&self) -> StorageError {
+        if self.file.is_hollow() && self.bytes == 1 {
+            let what = "this follower has given up consumed payloads to make room: let it catch up";
+            return self.file.damaged(self.offset, what);
+        }
         self.file.damaged(self.offset, format!("{} bytes of payloads have changed", self.bytes))
     }
 

@@ -1,10 +1,5 @@
 //! Stores the checkpoint of another host. Its state comes first, and names the payloads that it
 //! needs. Those that this directory has stay where they are, and only the others are fetched.
-//!
-//! A full disk may have room for them only without its old files, which the own checkpoint still
-//! names. A file whose payloads have all ended then becomes *hollow*: only its header stays. That
-//! is safe, because the other checkpoint is committed. This host cannot lead before it has the
-//! changes that have ended these payloads, and it keeps its entries and its vote.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,9 +9,8 @@ use ringway_protocol::{Records, Rejection};
 use super::StorageError;
 use super::archive::{Archive, Loan};
 use super::checkpoint::Checkpoint;
-use super::folder::file_name;
 use super::places::Places;
-use super::writer::CheckpointWriter;
+use super::writer::{CheckpointWriter, Survivors};
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::{Payload, fill_in};
 
@@ -29,6 +23,10 @@ pub struct Receiver {
     missing: VecDeque<(u16, StoredRun)>,
     /// The places of those that the directory has had before, by partition.
     kept: BTreeMap<u16, Places>,
+    /// The bytes of the changes so far. If they do not fit, the rest is only read, since it tells
+    /// which old payloads can make room.
+    state_bytes: u64,
+    lack: Option<StorageError>,
     /// The reserve, if the disk is full. It returns after the writer has freed its files.
     loan: Option<Loan>,
 }
@@ -36,7 +34,8 @@ pub struct Receiver {
 impl Receiver {
     /// Continues a checkpoint that has no changes yet.
     pub fn new(archive: Arc<Archive>, writer: CheckpointWriter) -> Self {
-        Self { archive, writer, missing: VecDeque::new(), kept: BTreeMap::new(), loan: None }
+        let (missing, kept) = Default::default();
+        Self { archive, writer, missing, kept, state_bytes: 0, lack: None, loan: None }
     }
 
     /// Keeps the reserve with which the checkpoint has begun on a full disk.
@@ -49,7 +48,13 @@ impl Receiver {
     /// # Errors
     /// See [`StorageError`], as for all methods.
     pub fn add_changes(&mut self, partition: u16, changes: &[u8]) -> Result<(), StorageError> {
-        self.writer.add_filled(partition, changes)?;
+        self.state_bytes += changes.len() as u64;
+        if self.lack.is_none() {
+            match self.writer.add_filled(partition, changes) {
+                Err(error) if error.is_full() => self.lack = Some(error),
+                outcome => outcome?,
+            }
+        }
         let noted = fill_in(changes, (&mut Vec::new(), usize::MAX), |run, _| {
             let is_joined = self.missing.back_mut().is_some_and(|it| join(it, (partition, run)));
             self.missing.extend((!is_joined).then_some((partition, run)));
@@ -58,8 +63,21 @@ impl Receiver {
         noted.map(drop).map_err(|why| self.unfit(why))
     }
 
-    /// Finds the payloads that the directory has, after the last changes.
-    pub fn keep_known(&mut self) {
+    /// Fails if the changes so far have not fitted. The transfer must end then.
+    pub fn check_room(&mut self) -> Result<(), StorageError> {
+        self.lack.take().map_or(Ok(()), Err)
+    }
+
+    /// Returns true if the state would take the room in which a full disk copies sparse files.
+    /// Scattered survivors need many more bytes than all messages did.
+    pub fn is_tight(&self) -> bool {
+        let growth = self.state_bytes.saturating_sub(self.archive.checkpoint().bytes());
+        let spare = self.archive.measure().free_bytes + self.archive.sizes().log_bytes / 2;
+        self.loan.is_some() && 4 * growth > spare
+    }
+
+    /// Finds the payloads that the directory has, after the last changes. Returns all needed ones.
+    pub fn keep_known(&mut self) -> Survivors {
         let mut needed = Vec::from(std::mem::take(&mut self.missing));
         needed.sort_unstable_by_key(|(partition, run)| (*partition, run.key, run.first));
         needed.dedup_by(|next, before| join(before, *next));
@@ -79,43 +97,7 @@ impl Receiver {
             }
             self.missing.extend((run.count > 0).then_some((partition, run)));
         }
-        if is_member && self.loan.is_some() && !self.missing.is_empty() {
-            self.hollow_files(&needed);
-        }
-    }
-
-    /// Frees the room of the files before the own checkpoint that have none of these sorted runs.
-    fn hollow_files(&self, needed: &[(u16, StoredRun)]) {
-        let (own, mut files) = (self.archive.checkpoint(), BTreeMap::new());
-        for (partition, places) in (0..).zip(&own.places) {
-            for (key, extent) in places.after(None) {
-                let next = needed.partition_point(|(of, run)| {
-                    (*of, run.key, run.first + u64::from(run.count))
-                        <= (partition, key, extent.first)
-                });
-                let overlaps = |(of, run): &(u16, StoredRun)| {
-                    (*of, run.key, run.first) < (partition, key, extent.end())
-                };
-                let entry = files.entry(extent.file.stored.header.name());
-                entry.or_insert((&extent.file, false)).1 |= needed.get(next).is_some_and(overlaps);
-            }
-        }
-        for (_, extent) in self.kept.values().flat_map(|kept| kept.after(None)) {
-            files.remove(&extent.file.stored.header.name());
-        }
-        for (file, is_needed) in files.into_values().filter(|_| own.is_outlined()) {
-            let header = &file.stored.header;
-            if is_needed || own.is_continued_by(header) || file.is_hollow() {
-                continue;
-            }
-            // A new file leaves the old one whole for a backup, and for other Raft groups.
-            let content = header.encode();
-            file.set_length(content.len() as u64);
-            if let Err(error) = self.archive.replace_file(&file_name(header), &content) {
-                error.end_if_disk_failed();
-                return log::warn!("a file that is not needed any more stays: {error}");
-            }
-        }
+        Survivors(needed)
     }
 
     /// Returns the payloads that have to be fetched, in the order in which they are added.
@@ -144,6 +126,7 @@ impl Receiver {
     /// Completes the checkpoint when nothing is missing. It includes the entries up to `index`, and
     /// a start has to read the log files from `logs_from` on.
     pub fn finish(mut self, index: u64, logs_from: u64) -> Result<Arc<Checkpoint>, StorageError> {
+        self.check_room()?;
         assert!(self.missing.is_empty(), "each payload has a place");
         self.kept.into_iter().for_each(|(partition, kept)| self.writer.add_places(partition, kept));
         let checkpoint = self.writer.finish(|_| index, (logs_from, Vec::new()))?;

@@ -1,6 +1,8 @@
 //! Writes a [checkpoint](super::checkpoint), completely or not at all. On the way it copies the
 //! few payloads that are left in old files to a new one, so that these files can be deleted.
 
+mod thinning;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, Write};
@@ -10,6 +12,7 @@ use std::thread;
 
 use ringway_protocol::{QueueId, Rejection};
 
+pub use self::thinning::Survivors;
 use super::StorageError;
 use super::abstracts::Abstracts;
 use super::archive::Archive;
@@ -559,7 +562,7 @@ impl NewFile {
 
     /// Keeps a value for the life of the process if the file has its name.
     fn keep_if_named<T>(&self, value: T) {
-        if self.path.with_file_name(file_name(&self.header)).exists() {
+        if !self.path.exists() && self.path.with_file_name(file_name(&self.header)).exists() {
             std::mem::forget(value);
         }
     }

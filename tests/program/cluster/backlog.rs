@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use ringway_client::{
-    Batch, Client, GroupFlags, GroupId, NewMessage, Options, QueueId, QueueOptions, Start,
+    Batch, Client, GroupFlags, GroupId, NewMessage, Options, QueueId, QueueOptions, Range, Start,
     TakeOptions, Tls,
 };
 use ringway_shards::storage::inspect::Snapshot;
@@ -247,11 +247,22 @@ fn a_disk_that_fills_up_by_a_split_is_named_before_it_begins() {
 #[ignore = "needs namespaces"]
 #[test]
 fn a_disk_that_fills_up_exchanges_consumed_messages_for_newer_ones() {
+    check_exchange(32 << 10, |_| false);
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_keeps_the_survivors_of_each_file() {
+    check_exchange(1 << 10, |sequence| sequence % 6 == 0);
+}
+
+/// The survivors stay leased while the other messages are consumed.
+fn check_exchange(size: usize, survives: fn(u64) -> bool) {
     let mut cluster = Cluster::of(2, &[]);
     start_on_small_disk(&mut cluster, 2);
     cluster.ask(2, &format!("join {}", cluster.ip(0))).well();
-    let (client, batch) = (cluster.client(), vec![vec![7; 32 << 10]; 16]);
-    let [old, new] = [("old", 56), ("new", 16)].map(|(name, puts)| {
+    let (client, batch) = (cluster.client(), vec![vec![7; size]; (512 << 10) / size]);
+    let [old, new] = [("old", 56), ("new", 12)].map(|(name, puts)| {
         let queue = client.declare(name, None).expect("declared");
         (0..puts).for_each(|_| until("it is put", || client.put(queue, &batch).is_ok()));
         queue
@@ -261,17 +272,33 @@ fn a_disk_that_fills_up_exchanges_consumed_messages_for_newer_ones() {
         status.is_ok_and(|it| it["members"][2]["disk"] == state)
     };
     until("it is shown as full", || disk_is("full"));
-    client.purge(old).expect("purged");
+    let lease = Duration::from_secs(600);
+    let some = TakeOptions { messages_max: 512, bytes_max: 1 << 20, lease, ..Default::default() };
+    let mut kept = Vec::new();
+    while client.stat_queue(old).expect("it exists").get(0, "ready") > 0 {
+        let taken = client.take(old, &some).expect("taken");
+        let [ended, left] = [false, true].map(|stays| {
+            let all = (0..).zip(taken.messages());
+            let chosen = all.filter(|(_, it)| survives(it.sequence) == stays);
+            Vec::from_iter(chosen.map(|(first, _)| Range { first, count: 1 }))
+        });
+        assert!(ended.is_empty() || client.ack(&taken, &ended).is_ok());
+        kept.extend((!left.is_empty()).then_some((taken, left)));
+    }
     until("it has room", || disk_is("ok"));
     until("it leads", || cluster.ask(0, &format!("lead {}", cluster.ip(2))).code == Some(0));
-    let (mut left, all) =
-        (16 * batch.len(), TakeOptions { messages_max: 64, ..Default::default() });
-    until("it has the newer messages", || {
-        let Ok(taken) = client.take(new, &all) else { return false };
-        assert!(taken.messages().all(|message| message.record.payload == batch[0]));
-        left = left.saturating_sub(taken.messages().count());
-        left == 0
-    });
+    for (taken, left) in kept {
+        until("they return", || client.nack(&taken, &left).is_ok());
+    }
+    let survivors = (0..56 * batch.len() as u64).filter(|it| survives(*it)).count();
+    for (queue, mut left) in [(new, 12 * batch.len()), (old, survivors)] {
+        until("it has the other messages", || {
+            let Ok(taken) = client.take(queue, &some) else { return false };
+            assert!(taken.messages().all(|message| message.record.payload == batch[0]));
+            left = left.saturating_sub(taken.messages().count());
+            left == 0
+        });
+    }
 }
 
 fn start_on_small_disk(cluster: &mut Cluster, host: usize) {

@@ -47,6 +47,8 @@ pub enum Reply {
 #[derive(Default)]
 pub struct Clients {
     pub puts_no_more: bool,
+    /// Consumers leave so many messages in each partition until the puts end.
+    pub backlog: u64,
     /// How many messages each partition has confirmed. The next one is repeated until it has, too.
     confirmed: [u64; PARTITIONS],
     /// The layout in which each message was confirmed.
@@ -87,6 +89,7 @@ impl Clients {
                     layout,
                 })
             }
+            0..=4 if store.messages() < self.backlog && !self.puts_no_more => None,
             0..=4 => take((store, queue), layout, now).map(Reply::Delivered),
             _ => {
                 // Some consumers fail.

@@ -19,6 +19,7 @@ impl World {
     /// Only a fault that `may_wait` until the cluster is whole can lose a disk.
     pub fn cause_fault(&mut self, may_wait: bool) {
         let (count, leader) = (self.hosts.len(), self.leader());
+        self.shared.is_disk_tight = true;
         let chance = &mut self.shared.chance;
         let any = chance.below(count);
         let victim = leader.filter(|_| chance.once_in(2)).unwrap_or(any);

@@ -191,7 +191,8 @@ impl Host {
         self.starts_at_ms = starts_at_ms;
         if self.process.take().is_some_and(|process| process.crash(shared)) {
             for (_, path) in directories(self.folder.path()) {
-                assert_eq!(Snapshot::open(&path).expect("it is readable").check().damages, []);
+                let damages = Snapshot::open(&path).expect("it is readable").check().damages;
+                assert!(damages.iter().all(|it| it.what.contains("given up")), "{damages:?}");
             }
         }
     }

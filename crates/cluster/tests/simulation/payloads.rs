@@ -55,7 +55,7 @@ impl Disk for Reads {
 }
 
 /// Returns the changes that restore a store with its payloads, or `None` if the archive does not
-/// know them all.
+/// know them all, or has given some up.
 pub fn filled_state(store: &Store, partition: usize, archive: &Archive) -> Option<Vec<u8>> {
     let (mut outlined, mut filled, mut bytes) = (Vec::new(), Vec::new(), Vec::new());
     let written = store.write_state(&mut |part| std::io::Write::write_all(&mut outlined, part));
@@ -63,7 +63,9 @@ pub fn filled_state(store: &Store, partition: usize, archive: &Archive) -> Optio
     let read = |StoredRun { key, mut first, count }, out: &mut Vec<u8>| {
         let end = first + u64::from(count);
         while first < end {
-            let extent = archive.find(partition, key, first).ok_or(Rejection::malformed(""))?;
+            let extent =
+                archive.find(partition, key, first).filter(|it| it.offset < it.file.length());
+            let extent = extent.ok_or(Rejection::malformed(""))?;
             extent.read(&extent.file.open().expect("it exists"), &mut bytes).expect("it is intact");
             let count = (end.min(extent.end()) - first) as u32;
             out.extend_from_slice(extent.cut(&bytes, StoredRun { key, first, count }));

@@ -249,18 +249,37 @@ impl Replica {
     }
 
     fn use_disk(&mut self, is_full: bool, shared: &mut Shared) {
+        // A host that knows of its full disk declines entries. Otherwise its writes fail.
+        let knows = is_full && !self.tick_ms.is_multiple_of(3);
+        let archive = &self.node.config().archive;
+        archive.limit_bytes(if knows { 0 } else { u64::MAX });
+        if knows && archive.log_room_bytes(false) > 0 {
+            // Its logs have used up their reserve.
+            let _ = std::fs::remove_file(archive.folder().path().join("reserve-logs.new"));
+        }
         for (worker, slowness) in [2, 3, 10].into_iter().enumerate() {
             let job = self.jobs[worker].pop_front_if(|_| shared.chance.once_in(slowness));
             let Some(mut job) = job else { continue };
             let full =
                 || StorageError::Io { path: "".into(), source: ErrorKind::StorageFull.into() };
             let done = match &mut job {
-                Job::Prepare { .. } if is_full => Some(Done::Prepared(Err(full()))),
+                Job::Prepare { .. } if is_full && !knows => Some(Done::Prepared(Err(full()))),
                 Job::Arrange(..) if is_full => {
                     Some(Done::Arranged(Default::default(), Some(full())))
                 }
                 Job::Checkpoint(_) | Job::Receive(..) if is_full => {
                     Some(Done::Checkpoint(Err(full())))
+                }
+                Job::Receive(piece, _) if !piece.payloads.is_empty() && shared.is_disk_tight => {
+                    shared.is_disk_tight = false;
+                    shared.count("transfers without room");
+                    let done = self.worker.give_up_transfer(full());
+                    match &done {
+                        Done::Checkpoint(Err(error)) => assert!(error.is_full(), "{error}"),
+                        _ => shared.count("thinned checkpoints"),
+                    }
+                    self.node.done(done);
+                    None
                 }
                 other => {
                     self.observe(other, shared);

@@ -38,6 +38,34 @@ fn a_leader_with_a_bad_disk_hands_over_and_delays_no_put_afterwards() {
     }
 }
 
+#[test]
+fn hosts_that_give_up_consumed_payloads_survive_any_further_fault() {
+    let (seeds, mut thinned) = (crate::seeds(12), 0);
+    for seed in seeds.clone() {
+        println!("to repeat this: SEED={seed}");
+        let mut world = World::new(seed, None);
+        world.shared.clients.backlog = 15;
+        let count = |world: &World| world.shared.counts.get("thinned checkpoints").copied();
+        for round in 0..4 {
+            world.make_whole();
+            world.pass(1_000);
+            let (victim, until_ms) = (round % world.hosts.len(), world.shared.now_ms + 9_000);
+            (world.hosts[victim].full_until_ms, world.shared.is_disk_tight) = (until_ms, true);
+            let before = count(&world);
+            while count(&world) == before && world.shared.now_ms < until_ms + 5_000 {
+                world.pass(1);
+            }
+            world.cause_fault(false);
+            world.pass(2_000);
+        }
+        world.make_whole();
+        world.consume_all();
+        thinned += count(&world).unwrap_or(0);
+    }
+    println!("{thinned} checkpoints were thinned");
+    assert!(thinned > 0 || seeds.count() == 1);
+}
+
 /// Returns a cluster in which three hosts lead a partition each, and one of them that follows.
 fn balanced(seed: u64) -> (World, usize) {
     let mut world = World::new(seed, None);

@@ -51,6 +51,8 @@ pub struct Shared {
     /// The offers of groups with which shards have begun.
     pub offers: BTreeSet<(u8, LayoutId)>,
     pub last_cut: Option<Cut>,
+    /// Whether the next payloads that a host receives with a checkpoint do not fit.
+    pub is_disk_tight: bool,
     /// The partitions that have got a leader in each layout.
     pub led: BTreeSet<(LayoutId, u32)>,
     /// The values of `has_old_readers` that the turns of shards have seen.
@@ -152,6 +154,7 @@ impl World {
             terms: BTreeMap::new(),
             offers: BTreeSet::new(),
             last_cut: None,
+            is_disk_tight: false,
             leaders,
             led,
             old_readers,

@@ -15,7 +15,8 @@ impl Archive {
             for (key, extent) in places.after(None) {
                 let end = Some((key, extent.end()));
                 assert!(std::mem::replace(&mut last, end) < end, "extents are in order: {end:?}");
-                assert!(extent.count > 0 && extent.bytes >= extent.count, "{end:?} has payloads");
+                let has_bytes = extent.bytes >= extent.count || extent.file.is_hollow();
+                assert!(extent.count > 0 && has_bytes, "{end:?} has payloads");
                 assert!(files.contains(&Arc::as_ptr(&extent.file)), "the file of {end:?} is kept");
             }
         };

@@ -284,6 +284,7 @@ impl Archive {
         mut write: impl FnMut() -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         self.is_checkpointing.store(true, Relaxed);
+        let before_bytes = self.checkpoint_bytes.load(Relaxed);
         if self.is_full() {
             let state = &mut *lock(&self.growth.state);
             self.keep_reserves(state);
@@ -312,7 +313,9 @@ impl Archive {
         let lacks_room = outcome.as_ref().is_err_and(StorageError::is_full);
         self.growth.lacks_checkpoint_room.store(lacks_room, Relaxed);
         self.end_loan();
-        if self.checkpoint_bytes.load(Relaxed) >= LARGE_CHECKPOINT_BYTES {
+        let bytes = before_bytes.max(self.checkpoint_bytes.load(Relaxed));
+        // A quiet server will not use the memory of its abstracts and slices again.
+        if bytes >= LARGE_CHECKPOINT_BYTES || self.is_quiet() {
             heap::release_free_memory();
         }
         self.is_checkpointing.store(false, Relaxed);
@@ -330,6 +333,20 @@ impl Archive {
         self.keep_reserves(state);
         state.lent_bytes = Some(self.reserved_in(RESERVE));
         Loan(self.clone())
+    }
+
+    /// Like [`Archive::borrow_reserve`], for a checkpoint of the current size. All other room is
+    /// freed for copies, apart from that for the last requests.
+    pub(in crate::storage) fn borrow_all(self: &Arc<Self>) -> Loan {
+        self.delete_spare(0);
+        let (loan, state) = (self.borrow_reserve(), &mut *lock(&self.growth.state));
+        let Budget { current_bytes, last_bytes, .. } = self.disk_budget(state.logs.len());
+        self.release(state, u64::MAX, last_bytes);
+        if !state.loses_freed_room {
+            self.set_reserve(RESERVE, self.reserved_in(RESERVE).min(current_bytes));
+            state.lent_bytes = Some(self.reserved_in(RESERVE));
+        }
+        loan
     }
 
     /// Turns a reserve that is lent into the file of a checkpoint. If it were deleted instead,
@@ -385,16 +402,6 @@ impl Archive {
             freed.and_then(|()| File::open(&path)?.sync_all()).map_err(StorageError::at(&path))?;
             bytes *= 2;
         }
-    }
-
-    /// Replaces a file by a short one, also on a full disk.
-    pub(in crate::storage) fn replace_file(
-        &self,
-        name: &str,
-        content: &[u8],
-    ) -> Result<(), StorageError> {
-        let state = &mut *lock(&self.growth.state);
-        self.with_reserves(state, LOG_START_BYTES, false, |_| self.folder.create(name, content))
     }
 
     /// Frees bytes of the logs' reserve for a checkpoint, but keeps so many. Returns false if there
