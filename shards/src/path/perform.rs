@@ -1,6 +1,7 @@
 //! Carries out requests on the queues of this shard, and writes the replies.
 
 mod administer;
+mod admission;
 mod chunks;
 mod control;
 pub(crate) mod define;
@@ -23,7 +24,6 @@ use std::sync::{Arc, Weak};
 use ringway_protocol::limits::{
     ATTRIBUTES_BYTES_MAX, CREDIT_BYTES_MAX, FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX,
 };
-use ringway_protocol::name::REPORTS;
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::reply::{self, RangeVerdict};
 use ringway_protocol::request::{Credit, Put, Range, Ranges, Settle, Subscribe, Take, Transfer};
@@ -69,15 +69,6 @@ pub const TOO_MUCH: Rejection = Rejection::new(
     Code::TooManyWaits,
     "the waiting takes and subscriptions of this connection ask for more than 8 MiB together",
 );
-const NO_NEW_QUEUE: Rejection =
-    Rejection::new(Code::Overloaded, "the server is short of memory and makes no new queues");
-const LAST_ROOM: Rejection = Rejection::new(
-    Code::ResourceExhausted,
-    "the disk of the server is full, and its last room is for consumers: consume, purge or delete \
-     a queue, or enlarge the disk",
-);
-const NO_PUTS: Rejection =
-    Rejection::new(Code::Overloaded, "the server is short of memory and takes no messages");
 
 /// Carries out the requests of one shard. It has the shard's queues and all other state that
 /// requests need.
@@ -777,64 +768,5 @@ impl Performer {
             (name.to_owned(), store.has_groups(settle.queue))
         };
         traces.note_settlement(queue, settle, (kind == Kind::Ack, *now));
-    }
-
-    /// Refuses requests that add to a queue, while the server is draining or has no memory for the
-    /// queue.
-    #[inline(always)]
-    fn may_add_to(&self, queue: QueueId) -> Result<(), Rejection> {
-        if self.draining { Err(DRAINING) } else { self.may_store_in(queue) }
-    }
-
-    /// Refuses messages for a queue while the server has no memory or disk space for it.
-    #[inline(always)]
-    fn may_store_in(&self, queue: QueueId) -> Result<(), Rejection> {
-        if self.shed >= Shed::Puts {
-            return Err(self.count_shed(NO_PUTS));
-        }
-        if let Some(why) = self.not_stored
-            && self.stores.get(queue).is_recorded(queue)
-        {
-            return Err(why);
-        }
-        if self.shed == Shed::Growth || self.dedup_bytes_max.is_some() {
-            self.may_grow(queue)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Refuses a put while the server is draining or short of memory. This check is for puts whose
-    /// queues are not known yet.
-    #[inline]
-    pub(super) fn may_put(&self) -> Result<(), Rejection> {
-        if self.draining {
-            return Err(DRAINING);
-        }
-        if self.shed >= Shed::Puts { Err(self.count_shed(NO_PUTS)) } else { Ok(()) }
-    }
-
-    /// Refuses to create queues while memory is short. This does not concern parts and dead-letter
-    /// queues of existing queues, since their messages need a place.
-    pub(super) fn may_make(&self, name: &str) -> Result<(), Rejection> {
-        if self.shortage >= Shortage::Growth && name != REPORTS && self.stores.open(name).is_err() {
-            return Err(LAST_ROOM);
-        }
-        if self.shed == Shed::Nothing || self.stores.open(name).is_ok() {
-            return Ok(());
-        }
-        Err(self.count_shed(NO_NEW_QUEUE))
-    }
-
-    /// Refuses a request for which the disk has no room from this shortage on.
-    pub(super) fn check_disk(&self, from: Shortage) -> Result<(), Rejection> {
-        if self.shortage >= from { Err(LAST_ROOM) } else { Ok(()) }
-    }
-
-    /// Counts a refusal for lack of memory.
-    #[cold]
-    pub(crate) fn count_shed(&self, why: Rejection) -> Rejection {
-        self.stats().shed.add(1);
-        why
     }
 }

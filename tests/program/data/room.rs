@@ -8,8 +8,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use ringway_client::{
-    Client, Code, Controls, Error, Failed, JobState, NewMessage, Outcome, QueueId, Retry,
-    TakeOptions,
+    Attribute, Batch, Client, Code, Controls, Error, Failed, GroupFlags, JobState, NewMessage,
+    Outcome, QueueId, QueueOptions, Retry, Start, TakeOptions,
 };
 
 use super::{Data, drain};
@@ -254,6 +254,44 @@ fn a_disk_that_fills_up_with_queues_keeps_room_for_consumers() {
         client.stat_queue(jobs).expect("it exists").get(0, "ready") == 0
     });
     within("a queue has room", PATIENCE, || client.declare("other", None).is_ok());
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_refuses_new_groups_of_a_spread_queue() {
+    let data = Data::new();
+    let server = Server::start_as(on_volume(&data, "size=8m"), &["--shards=2", "--spin=0s"]);
+    let (client, options) = (server.client(), QueueOptions { spread: 2, ..Default::default() });
+    let queue = client.declare("jobs", Some(options)).expect("declared");
+    let filler = format!("/proc/{}/root{}/filler", server.pid(), data.path().display());
+    fs::write(filler, vec![0; 8 << 20]).expect_err("the disk fills up");
+    let mut names = (0..).map(|number| format!("{number:x>200}"));
+    within("a group is refused", PATIENCE, || {
+        names.find(|name| client.declare(name, None).is_err());
+        let created = client.create_group(queue, "audit", Start::Latest, GroupFlags::default());
+        created.iter().for_each(|_| _ = client.delete_group(queue, "audit").expect("deleted"));
+        created.is_err_and(|why| why.to_string().contains("its last room"))
+    });
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_with_ids_stops_only_their_queue() {
+    let data = Data::new();
+    let server = Server::start_as(on_volume(&data, "size=16m"), &["--shards=1", "--spin=0s"]);
+    let options = QueueOptions { dedup_ms: 3_600_000, dedup_max: 2_000_000, ..Default::default() };
+    let client = server.client();
+    let (orders, mut ids) = (client.declare("orders", Some(options)).expect("declared"), 0_u64..);
+    within("the ids are refused", PATIENCE, || {
+        let mut batch = Batch::default();
+        for id in ids.by_ref().take(4_000).map(u64::to_le_bytes) {
+            batch.push(&[Attribute::DeduplicationId(&id)], b"").expect("it fits");
+        }
+        client.purge(orders).expect("purged");
+        client.put_batch(orders, &batch).is_err_and(|it| it.to_string().contains("deduplication"))
+    });
+    let other = client.declare("other", None).expect("declared");
+    within("other queues work", PATIENCE, || put(&client, other));
 }
 
 #[ignore = "needs namespaces"]

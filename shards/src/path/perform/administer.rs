@@ -22,7 +22,6 @@ use crate::limits::{POOL_REPORT_MS, POOL_REPORTS_MAX};
 use crate::origin::{Origin, UserId};
 use crate::path::operations::spread::spread_over;
 use crate::queue::{Posting, QUEUE_HEADER, listing, named_queue};
-use crate::storage::archive::Shortage;
 use crate::world::Outgoing;
 
 const SECOND_GREETING: Rejection =
@@ -147,35 +146,6 @@ impl Performer {
             }
         }
         Ok(Performed::Answered)
-    }
-
-    /// Refuses the requests that would take the last room of a full disk from consumers.
-    fn check_disk_for(&self, request: &Request<'_>) -> Result<(), Rejection> {
-        match *request {
-            _ if self.shortage == Shortage::Nothing || self.is_in_memory(request) => Ok(()),
-            // The parts of a spread queue must not differ.
-            Request::Alter { queue, .. }
-            | Request::Pause { queue, .. }
-            | Request::Group(ChangeGroup { queue, .. })
-                if self.spreads.has(queue) || self.spreads.whole(queue).is_some() =>
-            {
-                Ok(())
-            }
-            Request::Extend { .. }
-            | Request::Alter { .. }
-            | Request::Pause { .. }
-            | Request::Rename { .. } => self.check_disk(Shortage::Changes),
-            Request::Group(ChangeGroup {
-                queue,
-                name,
-                operation: GroupOperation::Create { .. },
-            }) => {
-                let mut exists = false;
-                self.stores.get(queue).groups(queue, |_, _, other, _| exists |= other == name)?;
-                if exists { Ok(()) } else { self.check_disk(Shortage::Growth) }
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Creates, changes or deletes a group.

@@ -47,6 +47,9 @@ impl Runner<'_> {
             let sentence = "the parts of a spread queue have a consumer each";
             return Err(Rejection::new(Code::Unsupported, sentence));
         }
+        if let Request::Group(change) = &request {
+            self.performer.check_disk_for_group(change)?;
+        }
         let mut requests = Vec::new();
         let mut named = 0;
         for (number, part) in spread.parts.iter().enumerate() {
