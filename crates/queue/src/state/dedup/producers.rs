@@ -113,11 +113,9 @@ impl Producers {
         self.slots.bytes() + tree_bytes::<u64, u32>(self.ids.len()) + self.size.heap
     }
 
-    /// Returns the most memory of a copy while it is written. The list for that may have twice the
-    /// room that it needs, and sorting it needs a further one.
+    /// Returns the memory of a copy while it is written.
     pub fn copy_bytes(&self) -> usize {
-        let entry_bytes = 3 * size_of::<(u64, u64, Noted)>() + 4 * size_of::<Stretch>();
-        self.heap_bytes() + (2 * self.ids.len() + self.later_batches) * entry_bytes
+        self.heap_bytes() + (2 * self.ids.len() + self.later_batches) * size_of::<Noted>()
     }
 
     pub fn checkpoint_bytes(&self) -> usize {
@@ -195,17 +193,21 @@ impl Producers {
         queue: u32,
         add: &mut dyn FnMut(u64, Change<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let known = self.ids.values().map(|slot| &self.slots[*slot]);
-        let mut all: Vec<_> = known.flat_map(Producer::noted).collect();
-        // The sort is stable, so the floor of each producer stays before its batches.
-        all.sort_by_key(|(at_ms, ..)| *at_ms);
-        for (at_ms, producer, noted) in all {
-            let change = match &noted {
-                Noted::Below(below) => Change::Forgot { queue, producer, below: *below },
-                Noted::Batch(number, answer) => {
-                    let count = answer.iter().map(|stretch| stretch.count).sum();
-                    let answer = changes::List::Values(answer);
-                    Change::Numbered { queue, producer, number: *number, count, answer }
+        let mut all = Vec::with_capacity(2 * self.ids.len() + self.later_batches);
+        all.extend(self.ids.values().flat_map(|slot| self.slots[*slot].noted(*slot)));
+        all.sort_unstable_by_key(|it| (it.at_ms, self.slots[it.slot].id, it.item));
+        let mut answer = Vec::new();
+        for Noted { at_ms, slot, item } in all {
+            let Producer { id: producer, floor, ref batches, .. } = self.slots[slot];
+            let change = match item.checked_sub(1).map(|index| &batches[index as usize]) {
+                None => {
+                    Change::Forgot { queue, producer, below: floor.try_into().unwrap_or(u64::MAX) }
+                }
+                Some(batch @ &Batch { number, count, .. }) => {
+                    answer.clear();
+                    batch.write_answer(&mut answer);
+                    let answer = changes::List::Values(&answer);
+                    Change::Numbered { queue, producer, number, count, answer }
                 }
             };
             add(at_ms, change)?;
@@ -373,12 +375,11 @@ impl Batch {
 }
 
 /// An item of a producer's written state.
-#[derive(Debug)]
-pub enum Noted {
-    /// Batches with lower numbers may have been forgotten.
-    Below(u64),
-    /// The number of a batch, and its answer.
-    Batch(u64, Vec<Stretch>),
+struct Noted {
+    at_ms: u64,
+    slot: u32,
+    /// 0 for the floor, or one more than the index of a batch.
+    item: u32,
 }
 
 /// A producer and its remembered batches.
@@ -411,16 +412,11 @@ impl Producer {
         &mut self.links
     }
 
-    /// Returns the floor and the batches, each with its time in milliseconds and the producer's id.
-    pub fn noted(&self) -> Vec<(u64, u64, Noted)> {
-        let first_ms = self.batches.iter().map(|batch| batch.at_ms).min().unwrap_or(self.last_ms);
-        let floor = Noted::Below(u64::try_from(self.floor).unwrap_or(u64::MAX));
-        let batches = self.batches.iter().map(|batch| {
-            let mut answer = Vec::new();
-            batch.write_answer(&mut answer);
-            (batch.at_ms, self.id, Noted::Batch(batch.number, answer))
-        });
-        std::iter::once((first_ms, self.id, floor)).chain(batches).collect()
+    /// Returns the floor and the batches of the producer in a slot.
+    fn noted(&self, slot: u32) -> impl Iterator<Item = Noted> {
+        let times = self.batches.iter().map(|batch| batch.at_ms);
+        let times = std::iter::once(times.clone().min().unwrap_or(self.last_ms)).chain(times);
+        (0..).zip(times).map(move |(item, at_ms)| Noted { at_ms, slot, item })
     }
 
     /// Sets the floor of a producer without batches.
