@@ -87,6 +87,11 @@ fast-paths: ## what each fast path gains: make fast-paths ARGS="--only PutSeries
 	  --features ringway-queue/trials
 	@bench/fast_paths.py $(TARGET)/demo/ringway $(ARGS)
 
+.PHONY: ageing
+ageing: ## the memory of retries and history, and what stays of it: make ageing ARGS="--shards 12"
+	cargo build --release --quiet --package ringway
+	@bench/ageing.py $(TARGET)/release/ringway $(ARGS)
+
 tune: ## try 1 to N shards, and recommend --shards and --cpus: make tune ARGS="--batch 256"
 	@$(RINGWAY) tune $(ARGS)
 

@@ -96,6 +96,7 @@ impl Server {
 
 /// Serves until a signal, then drains.
 pub fn run(arguments: &ServeArguments) -> Outcome {
+    ringway_shards::machine::heap::limit_free_memory();
     let mut settings = Settings::read(&arguments.flags)?;
     let files = WatchedFiles::new(&settings);
     let late = |why: Failure| if settings.lacks_secrets() { why.passing() } else { why };

@@ -14,7 +14,7 @@ use ringway_protocol::{QueueId, Rejection};
 pub(crate) use self::tidying::TIDYINGS;
 use crate::containers::heap::{Heap, heap};
 use crate::containers::slab::NIL;
-use crate::limits::{COUNT_NS, COUNTED_PER_CALL_MAX, TIDY_NS};
+use crate::limits::{COUNT_NS, COUNTED_PER_CALL_MAX};
 use crate::log::blobs::Blob;
 use crate::log::segment::Segment;
 use crate::log::segments::segment_bytes;
@@ -37,15 +37,18 @@ const BYTES_PER_PLACE_BYTE: u64 = 256;
 heap!(
     Store: catalog, segments, leases, waits, sleepers, subscriptions, leaving, held_puts, prepared,
     wheel, offers, starved, suspected, purges, workflows, steps, controlled, due_moves, sessions,
-    uses, schedule, scratch, selection, claimed, cuts, ending, stretches, record, dead_letter;
-    each purges
+    uses, schedule, scratch, selection, claimed, cuts, ending, stretches, record, dead_letter,
+    dead_letters_alone; each purges
 );
 
 impl Store {
     /// Returns the bytes that the store had allocated at the last count.
     pub fn memory_bytes(&self) -> u64 {
-        let shared =
-            self.heap_bytes() + self.callers.told.heap_bytes() + self.books.reader.heap_bytes();
+        let shared = self.heap_bytes()
+            + self.callers.told.heap_bytes()
+            + self.books.reader.heap_bytes()
+            + self.rationed.groups.heap_bytes()
+            + self.segments.wanted_bytes.get();
         shared as u64 + self.books.objects.memory + self.catalog.counted.bytes.memory
     }
 
@@ -88,23 +91,14 @@ impl Store {
         }
     }
 
-    /// Counts and tidies a store that applies changes, if enough time has passed in these.
+    /// Counts a store that applies changes, if enough time has passed in these.
     pub fn follow_accounts(&mut self) {
-        let (now_ns, [count_ns, tidy_ns]) = (self.segments.changes.now.ns, self.books.follower_ns);
-        if now_ns.abs_diff(count_ns) >= COUNT_NS {
-            self.books.follower_ns[0] = now_ns;
+        let now_ns = self.segments.changes.now.ns;
+        self.books.tidyings = TIDYINGS;
+        if now_ns.abs_diff(self.books.followed_ns) >= COUNT_NS {
+            self.books.followed_ns = now_ns;
             self.count_all();
-        }
-        if now_ns.abs_diff(tidy_ns) >= TIDY_NS {
-            self.books.follower_ns[1] = now_ns;
-            // Its timers do not fire.
-            let now_ms = self.segments.changes.now.ms();
-            let remembering = self.catalog.iter().filter(|queue| queue.memory.is_some());
-            for slot in Vec::from_iter(remembering.map(|queue| queue.id.slot() as u32)) {
-                let memory = self.catalog.at_mut(slot).memory();
-                while memory.forget_old(now_ms) {}
-            }
-            self.shrink_tables();
+            self.books.peak_bytes = self.books.peak_bytes.max(self.memory_bytes());
         }
     }
 

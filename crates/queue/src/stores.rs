@@ -333,6 +333,13 @@ impl Stores {
         self.spare_buffers = SpareBuffers::default();
     }
 
+    /// Frees the lists that a backlog has left in the cache.
+    pub fn shrink_cache(&self) {
+        if let Some(cache) = self.iter().find_map(|store| store.segments.cache.as_ref()) {
+            cache.shrink(|id| self.stores[self.place(id.partition.into())].segments.has_window(id));
+        }
+    }
+
     /// Like [`Store::has_freed_much`], for all stores together.
     #[inline]
     pub fn has_freed_much(&mut self) -> bool {

@@ -32,8 +32,19 @@ pub fn release_free_memory() {
     }
 }
 
-/// Lets the allocator keep few free bytes at the end of each thread's heap from now on. It keeps
-/// megabytes there otherwise, which [`release_free_memory`] does not reach.
+/// Limits the free bytes at the end of each thread's heap, which [`release_free_memory`] does not
+/// reach. Otherwise the allocator keeps twice the largest block that was ever freed, up to 64 MiB.
+/// This concerns the whole process, so it is for programs to call.
+pub fn limit_free_memory() {
+    #[cfg(target_env = "gnu")]
+    // The first setting stops the second from rising by itself, and each segment would be mapped.
+    for (what, bytes) in [(libc::M_TRIM_THRESHOLD, 512 << 10), (libc::M_MMAP_THRESHOLD, 4 << 20)] {
+        // SAFETY: this sets a parameter of the allocator.
+        unsafe { libc::mallopt(what, bytes) };
+    }
+}
+
+/// Like [`limit_free_memory`], with a lower limit for a process that is short of memory.
 pub fn keep_little_free() {
     #[cfg(target_env = "gnu")]
     {

@@ -254,6 +254,11 @@ pub trait World: Disk {
     /// Returns the memory that the whole process uses, in bytes. A shard reads it now and then.
     fn memory_bytes(&mut self) -> u64;
 
+    /// Returns for how long the host has been running at least.
+    fn uptime_ms(&mut self) -> u64 {
+        0
+    }
+
     /// Returns true if the queues keep growing, and needed another segment since the last call.
     fn take_growth(&mut self) -> bool {
         false

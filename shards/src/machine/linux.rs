@@ -181,6 +181,10 @@ impl World for LinuxWorld {
         clock::thread_cpu_ns()
     }
 
+    fn uptime_ms(&mut self) -> u64 {
+        clock::host_ns(clock::monotonic_ns()) / 1_000_000
+    }
+
     fn memory_bytes(&mut self) -> u64 {
         self.memory.bytes()
     }

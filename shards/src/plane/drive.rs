@@ -123,8 +123,7 @@ fn restore(
         }
         Source::Leader(feed) => {
             ready.send(Ok(Restored::default())).ok()?;
-            let sections = feed.sections.into_iter().flatten();
-            let restored = shard.follow_for(Some(&feed.archive), sections, feed.created_ms);
+            let restored = shard.follow_for(&feed.archive, &feed.sections, feed.created_ms);
             ready.send(Ok(restored)).ok()?;
             let (begin, shift_ns, place) = feed.begin.recv().ok()?;
             shard.world().shift_clock(shift_ns);

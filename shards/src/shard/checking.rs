@@ -1,8 +1,10 @@
 //! What a shard does only for simulations: it names its states, and checks its invariants.
 
+use std::io::Write;
+
 use super::Shard;
-use crate::queue::Store;
 use crate::queue::trials::{self, State};
+use crate::queue::{Store, StoreConfig};
 use crate::shedding::Shed;
 use crate::storage::checkpoint::Checkpoint;
 use crate::world::World;
@@ -25,21 +27,25 @@ impl<W: World> Shard<W> {
     /// Panics unless the accounts fit a checkpoint that was just written. Returns false if the
     /// shard has later changes, so that nothing can be compared.
     pub fn check_checkpoint(&mut self, checkpoint: &Checkpoint) -> bool {
-        // Each slice repeats some bytes for each log. The tiny ones of a trial have little else.
-        if trials::Size::Slice.or(0) > 0 {
-            return false;
-        }
         let (is_writing, stores) = (self.waits_for_disk(), &mut self.performer.stores);
         if is_writing || stores.journal().committed() != stores.journal().appended() {
             return false;
         }
         for partition in stores.partitions().of_shard(self.config.shard) {
-            let mut bytes = 0;
+            let config = StoreConfig { partition: partition as u8, ..self.config.of_stores() };
+            let (mut bytes, mut whole) = (0, Store::new(config));
+            whole.keep_outlines();
             let read = checkpoint.restore(partition as u16, |changes| {
                 bytes += changes.len() as u64;
-                Ok(())
+                whole.apply(changes)
             });
             read.expect("the checkpoint is intact");
+            // Each slice repeats some bytes for each log. The tiny ones of a trial have little else.
+            if trials::Size::Slice.or(0) > 0 && bytes > 0 {
+                let mut joined = Vec::new();
+                whole.write_state(&mut |part| joined.write_all(part)).expect("it is in memory");
+                bytes = joined.len() as u64;
+            }
             stores.at(partition).check_checkpoint(bytes);
         }
         true

@@ -101,6 +101,7 @@ impl<W: World> Shard<W> {
             self.room_filled_by(dedup).map(|it| it / LARGE_DEDUP_DIVISOR);
         if self.ends_quiet_period() || is_idle {
             self.release_buffers();
+            self.performer.stores.shrink_cache();
             if has_grown {
                 self.counted.lowest_bytes = None;
                 self.world.release_free_memory();
@@ -162,8 +163,8 @@ impl<W: World> Shard<W> {
         let Self { config, loader, performer, reserve: (look_ns, own), .. } = self;
         let queues = performer.stores.iter().map(|store| store.queues() as u64).sum::<u64>();
         *look_ns = performer.now.ns + RESERVE_LOOK_NS * (1 + queues / RESERVE_LOOK_QUEUES);
-        // The copy is at most five times as large as the original.
-        let is_near = config.budget.used() > config.budget.bytes() / 100 * SHED_GROWTH_PERCENT / 6;
+        // The copy is at most twice as large as the original.
+        let is_near = config.budget.used() > config.budget.bytes() / 100 * SHED_GROWTH_PERCENT / 3;
         let is_needed =
             is_near && loader.as_ref().is_some_and(|it| !it.archive().is_checkpointing());
         config

@@ -3,12 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringway_protocol::{Code, QueueId, Rejection};
+use ringway_queue::limits::TIDY_NS;
 
 use super::{Life, Shard, ShardConfig, read_clocks};
-use crate::limits::LOG_START_BYTES;
+use crate::limits::{LOG_START_BYTES, QUIET_BYTES_MAX, RELEASED_BYTES_MIN};
 use crate::path::dispatch::Reception;
 use crate::path::operations::among::{Change, Part};
 use crate::path::perform::Performer;
@@ -200,17 +203,50 @@ impl<W: World> Shard<W> {
         sections: impl Iterator<Item = (u16, Bytes)>,
         created_ms: u64,
     ) -> Restored {
-        self.follow_for(None, sections, created_ms)
+        self.performer.stores.iter_mut().for_each(Store::keep_outlines);
+        self.apply_sections(None, sections);
+        self.performer.stores.iter_mut().for_each(|store| _ = store.tidy_following());
+        self.restored(created_ms)
     }
 
-    /// Like [`Shard::follow`], and tells the archive of the host how large the states are.
+    /// Like [`Shard::follow`], until the channel ends. Tells the archive of the host how large the
+    /// states are, and gives back spare memory some time after a change.
     pub(crate) fn follow_for(
         &mut self,
-        archive: Option<&Archive>,
-        sections: impl Iterator<Item = (u16, Bytes)>,
+        archive: &Archive,
+        sections: &Receiver<Vec<(u16, Bytes)>>,
         created_ms: u64,
     ) -> Restored {
         self.performer.stores.iter_mut().for_each(Store::keep_outlines);
+        let (mut tidies_ns, mut bytes, mut was_busy) = (None::<u64>, 0, false);
+        loop {
+            let left = tidies_ns.map(|at_ns| at_ns.saturating_sub(self.world.now_ns()));
+            match sections.recv_timeout(left.map_or(Duration::MAX, Duration::from_nanos)) {
+                Ok(new) => {
+                    bytes += new.iter().map(|(_, changes)| changes.len() as u64).sum::<u64>();
+                    self.apply_sections(Some(archive), new.into_iter());
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return self.restored(created_ms),
+            }
+            let now_ns = self.world.now_ns();
+            if now_ns >= *tidies_ns.get_or_insert(now_ns + TIDY_NS) {
+                let stores = self.performer.stores.iter_mut();
+                let has_freed = stores.map(Store::tidy_following).sum::<u64>() > RELEASED_BYTES_MIN;
+                let is_busy = std::mem::take(&mut bytes) > QUIET_BYTES_MAX;
+                if std::mem::replace(&mut was_busy, is_busy) && !is_busy || has_freed {
+                    self.world.release_free_memory();
+                }
+                tidies_ns = is_busy.then_some(now_ns + TIDY_NS);
+            }
+        }
+    }
+
+    fn apply_sections(
+        &mut self,
+        archive: Option<&Archive>,
+        sections: impl Iterator<Item = (u16, Bytes)>,
+    ) {
         for (partition, changes) in sections {
             if partition & FORGET != 0 {
                 self.forget_partition((partition & !FORGET).into());
@@ -221,7 +257,6 @@ impl<W: World> Shard<W> {
             store.follow_accounts();
             archive.iter().for_each(|archive| archive.note_state(partition.into(), store));
         }
-        self.restored(created_ms)
     }
 
     fn forget_partition(&mut self, partition: usize) {
@@ -301,6 +336,8 @@ impl<W: World> Shard<W> {
         // The wall clock, from which the configured number comes, may have been set back.
         let number = self.config.first_id_number.max(now.ns / NS_PER_NUMBER);
         self.config.first_id_number = number;
+        let since_boot = now.wall_ms.saturating_sub(self.world.uptime_ms())..=now.wall_ms;
+        let last = self.performer.stores.iter().map(Store::time).max_by_key(|time| time.ns);
         self.performer.stores.iter_mut().for_each(|store| {
             store.tell_time(now);
             store.lead();
@@ -317,6 +354,10 @@ impl<W: World> Shard<W> {
             change.apply(&mut self.performer);
         }
         self.performer.stores.iter_mut().for_each(Store::record_changes);
+        // A cluster syncs all changes.
+        if self.log.is_some() && !last.is_some_and(|time| since_boot.contains(&time.wall_ms)) {
+            self.performer.stores.iter_mut().for_each(Store::skip_unsynced_sequences);
+        }
         self.mend_spread_queues(&begin.known);
         self.performer.resume_workflows();
         self.performer.update_queue_count();

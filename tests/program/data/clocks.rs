@@ -1,45 +1,51 @@
-//! A restart after a step of the wall clock changes no deadline.
+//! A restart after a step of the wall clock changes no deadline, and repeats no sequence.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use ringway_client::{NewMessage, QueueOptions};
+use ringway_client::{Level, NewMessage, QueueOptions};
 
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
 use crate::command::{Finished, Server, ringway};
 
-/// A library that sets the wall clock two hours back while the file `behind` exists.
+/// A library that sets the wall clock back while the file `behind` exists.
 const WRONG_CLOCK: &str = r#"
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 int clock_gettime(clockid_t clock, struct timespec *now) {
     int result = syscall(SYS_clock_gettime, clock, now);
-    if (clock == CLOCK_REALTIME && access("behind", F_OK) == 0) now->tv_sec -= 7200;
+    if (clock == CLOCK_REALTIME && access("behind", F_OK) == 0) now->tv_sec -= SECONDS;
     return result;
 }
 "#;
 
-#[test]
-fn a_correction_of_the_clock_is_not_taken_for_downtime() {
-    let (data, folder) = (Data::new(), tempfile::tempdir().expect("a temporary folder"));
-    let file = |name| folder.path().join(name);
+fn serve_behind(data: &Data, folder: &Path, seconds: u32) -> Server {
+    let file = |name| folder.join(name);
     fs::write(file("clock.c"), WRONG_CLOCK).expect("the test's own folder");
     fs::write(file("behind"), "").expect("the test's own folder");
     let (mut compiler, mut command) = (Command::new("cc"), ringway());
-    compiler.current_dir(&folder).args(["-shared", "-fPIC", "-o", "clock.so", "clock.c"]);
+    compiler.current_dir(folder).args(["-shared", "-fPIC", "-o", "clock.so", "clock.c"]);
+    compiler.arg(format!("-DSECONDS={seconds}"));
     Finished::new(compiler.output().expect("cc is there")).well();
-    command.current_dir(&folder).env("LD_PRELOAD", file("clock.so"));
+    command.current_dir(folder).env("LD_PRELOAD", file("clock.so"));
     let path = data.path().to_str().expect("a plain path");
-    let server = Server::start_as(command, &["--data", path, "--shards", "1"]);
+    Server::start_as(command, &["--data", path, "--shards", "1"])
+}
+
+#[test]
+fn a_correction_of_the_clock_is_not_taken_for_downtime() {
+    let (data, folder) = (Data::new(), tempfile::tempdir().expect("a temporary folder"));
+    let server = serve_behind(&data, folder.path(), 7_200);
 
     let after = |delay| batch_of(&NewMessage::new("later").delay(delay));
     let options = QueueOptions { ttl_ms: 3_600_000, ..QueueOptions::default() };
     let queue = server.client().declare("jobs", Some(options)).expect("declared");
     server.client().put(queue, &["fresh"]).expect("put");
     server.client().put_batch(queue, &after(Duration::from_secs(3_600))).expect("put");
-    fs::remove_file(file("behind")).expect("the test's own file");
+    fs::remove_file(folder.path().join("behind")).expect("the test's own file");
     // This changes no queue, but a reply after the turn that has seen the step waits for its sync.
     for _ in 0..3 {
         server.client().open("jobs").expect("it is there");
@@ -54,4 +60,25 @@ fn a_correction_of_the_clock_is_not_taken_for_downtime() {
     wait_for_message(&client, "soon");
     assert_eq!(drain(&client, queue, Duration::ZERO), ["fresh"]);
     assert_eq!(client.stat_queue(queue).expect("figures").get(0, "scheduled"), 1);
+}
+
+#[test]
+fn unsynced_sequences_are_skipped_only_after_a_restart_of_the_host() {
+    let (data, folder) = (Data::new(), tempfile::tempdir().expect("a temporary folder"));
+    let options = QueueOptions { level: Level::Written, ..QueueOptions::default() };
+    let put = |server: Server| {
+        let queue = server.client().declare("jobs", Some(options)).expect("declared");
+        let sequence = server.client().put(queue, &["job"]).expect("put").first_sequence;
+        data.kill(server);
+        sequence
+    };
+    // No host has been running for ten years.
+    assert_eq!(put(serve_behind(&data, folder.path(), 10 * 365 * 86_400)), 0);
+    let skipped = put(data.serve(&[]));
+    assert!(skipped > 100_000_000);
+    assert_eq!(put(data.serve(&[])), skipped + 1);
+    write_checkpoints(data.path());
+    let server = data.serve(&[]);
+    let queue = server.client().open("jobs").expect("it exists");
+    assert_eq!(drain(&server.client(), queue, Duration::ZERO), ["job"; 3]);
 }

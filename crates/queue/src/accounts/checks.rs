@@ -6,14 +6,12 @@ use crate::containers::slab::NIL;
 use crate::limits::SEGMENT_BYTES;
 use crate::log::blobs::Blob;
 use crate::log::segments::segment_bytes;
+use crate::state::account::DONE_BYTES;
 use crate::store::Store;
 
 /// The allowances of a store. Most of the first is for the roots of empty trees.
 const MEMORY_ALLOWANCE_BYTES: u64 = 64 << 10;
 const CHECKPOINT_ALLOWANCE_BYTES: u64 = 32 << 10;
-/// The account allows for other borders of segments in the checkpoint. That outweighs the one or
-/// two messages in the tiny segments of a trial.
-const TINY_SEGMENT_BYTES: u64 = 320;
 
 impl Store {
     /// Counts, and panics if a change has passed unnoticed. Visits all objects.
@@ -24,6 +22,9 @@ impl Store {
             let owned = measure(queue, &self.workflows);
             assert_eq!(queue.account.own, owned.sum(), "{} has {owned:?}", queue.name.as_str());
         }
+        let cold = self.segments.slots.iter().filter(|segment| segment.is_cold());
+        let wanted: usize = cold.map(|segment| segment.windows().wanted_bytes()).sum();
+        assert_eq!(self.segments.wanted_bytes.get(), wanted);
         let segments = self.segments.slots.iter().map(|segment| segment.share(None));
         let shares = segments.chain(self.segments.blobs.slots.iter().map(Blob::share));
         let leases = self.leases.slots.iter().filter(|lease| lease.queue != NIL);
@@ -41,14 +42,22 @@ impl Store {
         if !self.purges.is_empty() || self.catalog.next_deleted().is_some() {
             return assert!(self.checkpoint_bytes() >= written_bytes, "a checkpoint is counted");
         }
-        let is_trial = segment_bytes() != SEGMENT_BYTES;
-        let tiny = if is_trial { TINY_SEGMENT_BYTES * self.segments.slots.len() as u64 } else { 0 };
-        judge(
-            "a checkpoint",
-            self.checkpoint_bytes(),
-            written_bytes,
-            CHECKPOINT_ALLOWANCE_BYTES + tiny,
-        );
+        let tiny = if segment_bytes() == SEGMENT_BYTES { 0 } else { self.border_bytes() };
+        let allowance = CHECKPOINT_ALLOWANCE_BYTES + tiny;
+        judge("a checkpoint", self.checkpoint_bytes(), written_bytes, allowance);
+    }
+
+    /// Returns what the account has for borders of segments, which a checkpoint may lack. That
+    /// outweighs the one or two messages in the tiny segments of a trial.
+    fn border_bytes(&self) -> u64 {
+        let segments = self.segments.slots.iter().filter(|it| it.is_in_log());
+        let bytes = segments.filter_map(|it| {
+            let [runs, ..] = it.done.runs(it.messages);
+            let (others, bytes) = it.borders(runs, segment_bytes()[0] as u32);
+            let groups = self.catalog.find(it.queue)?.groups.iter().count() as u64;
+            Some(u64::from(1 + others) * (u64::from(bytes) + groups * DONE_BYTES))
+        });
+        bytes.sum()
     }
 
     /// Panics unless the account fits the allocator. `weigh` returns the bytes that a call frees.

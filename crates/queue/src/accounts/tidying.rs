@@ -35,6 +35,24 @@ impl Store {
         self.count_all();
     }
 
+    /// Tidies a store that applies changes, if it has had some since the last call. Returns the
+    /// bytes that it has freed since its peak.
+    pub fn tidy_following(&mut self) -> u64 {
+        if self.books.tidyings == 0 {
+            return 0;
+        }
+        // Its timers do not fire.
+        let now_ms = self.segments.changes.now.ms();
+        let remembering = self.catalog.iter().filter(|queue| queue.memory.is_some());
+        for slot in Vec::from_iter(remembering.map(|queue| queue.id.slot() as u32)) {
+            let memory = self.catalog.at_mut(slot).memory();
+            while memory.forget_old(now_ms) {}
+        }
+        self.tidy_all();
+        let bytes = self.memory_bytes();
+        std::mem::replace(&mut self.books.peak_bytes, bytes).saturating_sub(bytes)
+    }
+
     /// Continues a tidying, and returns its work in counted objects. A queue that was not used for
     /// `idle_ns` keeps no spare room.
     pub(crate) fn tidy_some(&mut self, idle_ns: u64) -> usize {
@@ -42,10 +60,10 @@ impl Store {
         let (now_ns, mut work) = (self.uses.clock_ns, 0);
         while work < SLOTS_PER_OBJECT * COUNTED_PER_CALL_MAX {
             let Some(found) = self.catalog.slots_from(position).next() else {
-                self.shrink_tables();
                 if self.books.tidyings + 1 < TIDYINGS {
                     self.free_buffers();
                 }
+                self.shrink_tables();
                 return work / SLOTS_PER_OBJECT;
             };
             (position, work) = (position + 1, work + 1);
@@ -74,7 +92,8 @@ impl Store {
     }
 
     /// Shrinks the tables that all queues share.
-    pub(super) fn shrink_tables(&mut self) {
+    fn shrink_tables(&mut self) {
+        self.catalog.shrink();
         self.segments.shrink_tables();
         self.leases.shrink(&mut self.wheel);
         let busy = self.leases.slots.slots() + self.catalog.tracker.take_peak();
@@ -92,6 +111,8 @@ impl Store {
 
     /// Frees the memory that only saves allocations.
     fn free_buffers(&mut self) {
+        // Since the last load, only the pools have changed.
+        _ = (self.segments.tracker.take_peak(), self.segments.blobs.tracker.take_peak());
         self.segments.shrink_all();
         self.segments.changes.recorded.iter_mut().for_each(|it| it.bytes.shrink_to_fit());
         self.held_puts.shrink();

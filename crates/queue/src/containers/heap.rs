@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, VecDeque};
 
 use ringway_memory::SegmentMemory;
+use ringway_workflows::tree_bytes;
 
 /// Control bytes of a hash table beside those of its entries.
 const GROUP_BYTES: usize = 16;
@@ -89,13 +90,13 @@ impl<K, V, S> Heap for HashMap<K, V, S> {
 impl<K, V> Heap for BTreeMap<K, V> {
     fn heap_bytes(&self) -> usize {
         // An emptied tree keeps its root.
-        tree_bytes::<(K, V)>(self.len().max(1))
+        tree_bytes::<K, V>(self.len().max(1))
     }
 }
 
 impl<T> Heap for BTreeSet<T> {
     fn heap_bytes(&self) -> usize {
-        tree_bytes::<T>(self.len().max(1))
+        tree_bytes::<T, ()>(self.len().max(1))
     }
 }
 
@@ -103,10 +104,4 @@ impl Heap for SegmentMemory {
     fn heap_bytes(&self) -> usize {
         self.capacity() + REFERENCE_BYTES
     }
-}
-
-/// Returns the most bytes that a B-tree with so many entries holds. A node has room for eleven, and
-/// each but the root has at least five.
-pub(crate) fn tree_bytes<T>(entries: usize) -> usize {
-    entries.div_ceil(5) * (11 * size_of::<T>() + 48)
 }

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::ops::Bound::{Excluded, Unbounded};
 
+use ringway_workflows::tree_bytes;
+
 use super::pages::Table;
-use crate::containers::heap::tree_bytes;
 
 /// The rows of a block. The first and the last block may have fewer than the minimum.
 const ROWS_MIN: usize = 48;
@@ -96,7 +97,7 @@ impl<T: Row<N>, const N: usize> Packed<T, N> {
     }
 
     pub fn heap_bytes(&self) -> usize {
-        let tree = tree_bytes::<(T::Key, u64)>(self.blocks.len());
+        let tree = tree_bytes::<T::Key, u64>(self.blocks.len());
         self.sums.heap_bytes + tree * (1 + usize::from(T::HAS_TIME))
     }
 

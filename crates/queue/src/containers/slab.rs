@@ -10,8 +10,8 @@ use crate::containers::heap::Heap;
 /// Means "no slot" in a link.
 pub const NIL: u32 = u32::MAX;
 
-/// Unused slots that a table keeps while it is needed at all.
-const SPARE_SLOTS: usize = 256;
+/// Unused slots that a table keeps while it is needed at all. Each of 256 partitions has its own.
+const SPARE_SLOTS: usize = 16;
 
 /// Returns true if a table with so many slots should give memory back.
 pub(crate) fn is_spare(slots: usize, needed: usize) -> bool {

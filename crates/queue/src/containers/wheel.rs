@@ -120,6 +120,9 @@ impl<T: Copy> Wheel<T> {
 
     /// Frees unused timers at the end if most are unused. The lowest ones are then used first.
     pub(crate) fn shrink(&mut self, more: usize) {
+        if self.armed == 0 && more <= 1 {
+            *self = Self { tick: self.tick, ..Self::new() };
+        }
         if !is_spare(self.timers.len(), self.armed + more) {
             return;
         }

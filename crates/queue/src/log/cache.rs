@@ -311,6 +311,18 @@ impl Cache {
         order.shrink_to_fit();
     }
 
+    /// Frees what a quiet shard still knows of its readers, and of the windows that are gone.
+    pub(crate) fn shrink(&self, exists: impl Fn(&WindowId) -> bool) {
+        let mut windows = self.windows.borrow_mut();
+        let before = windows.len();
+        windows.retain(exists);
+        windows.shrink_to_fit();
+        self.uncount_window((before - windows.len()) as u64 * WINDOW_OVERHEAD_BYTES);
+        self.waiting.borrow_mut().shrink_to_fit();
+        self.ahead.borrow_mut().shrink_to_fit();
+        self.readers().clear();
+    }
+
     /// Adds a candidate for eviction, unless it `is_listed`.
     pub(crate) fn list(&self, is_listed: &mut bool, candidate: (u8, Cached)) {
         if !std::mem::replace(is_listed, true) {

@@ -94,6 +94,11 @@ impl Readers {
         }
     }
 
+    /// Forgets all readers.
+    pub fn clear(&mut self) {
+        *self = Self { bytes_max: self.bytes_max, ..Self::default() };
+    }
+
     /// Returns a reader, and the longest horizon that it may have.
     fn get(&mut self, id: ReaderId) -> (&mut Reader, u32) {
         let share = self.bytes_max / self.all.len().max(1) as u64;

@@ -120,7 +120,9 @@ impl Segments {
             indices.start = gap.end;
             if let Some((first, _)) = segment.stretches(gap.clone()).next() {
                 let number = cache.want_window(self.partition, slot, first);
+                let before = segment.windows().wanted_bytes();
                 segment.windows().want(number, first..gap.end);
+                self.wanted_bytes.update(|sum| sum + segment.windows().wanted_bytes() - before);
             }
         }
     }

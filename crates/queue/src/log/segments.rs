@@ -10,6 +10,7 @@
 //!       PendingFree -> free or given back
 //! ```
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
@@ -87,6 +88,8 @@ pub(crate) struct Segments {
     pub cache: Option<Rc<Cache>>,
     /// The number of segments with an outline.
     pub outlined: u32,
+    /// The memory of the wanted windows of these segments.
+    pub wanted_bytes: Cell<usize>,
     /// Set while the store applies changes and keeps no payloads. It has the slots of the segments
     /// by their queue and first sequence, because changes name messages by their sequences.
     directory: Option<BTreeMap<(u32, u64), u32>>,
@@ -112,6 +115,7 @@ impl Segments {
             partition: shard,
             cache: None,
             outlined: 0,
+            wanted_bytes: Cell::new(0),
             directory: None,
         }
     }
@@ -228,10 +232,20 @@ impl Segments {
         self[id.slot].windows_mut()?.loaded_mut(id.first).filter(|it| it.number == id.number)
     }
 
+    /// Returns true if [`Segments::window`] would find it.
+    pub fn has_window(&self, id: &WindowId) -> bool {
+        let segment = self.slots.get(id.slot).filter(|segment| segment.is_cold());
+        segment
+            .and_then(|it| it.windows().loaded(id.first))
+            .is_some_and(|it| it.number == id.number)
+    }
+
     /// Frees a window, unless it is gone.
     pub fn evict_window(&mut self, id: WindowId) {
         if self.window(id).is_some() {
-            let window = self[id.slot].windows_mut().expect("it has a window").remove(id.first);
+            let windows = self[id.slot].windows_mut().expect("it has a window");
+            let (before, window) = (windows.wanted_bytes(), windows.remove(id.first));
+            *self.wanted_bytes.get_mut() -= before - windows.wanted_bytes();
             self.free_window(window);
         }
     }
@@ -423,6 +437,7 @@ impl Segments {
         }
         if let Some(windows) = self[slot].windows_mut().map(|windows| windows.take_all()) {
             self.outlined -= 1;
+            *self.wanted_bytes.get_mut() -= self[slot].windows().wanted_bytes();
             windows.into_iter().for_each(|window| self.free_window(window));
         }
         let memory = self[slot].strip();

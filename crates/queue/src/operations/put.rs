@@ -197,6 +197,7 @@ impl Queue {
             let size = size_for(wanted, self.options.bytes_max);
             let size = size.max(size_holding(length as usize));
             let (slot, log) = (self.id.slot() as u32, self.logs.make(priority));
+            segments.changes.reserve_sequences(slot, log.next_sequence());
             let count =
                 log.append_outlined(segments, size, slot, Alike { count: left, length, stub }, now);
             if let Some(origin) = &mut origin {

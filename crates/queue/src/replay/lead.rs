@@ -5,11 +5,11 @@
 //! are busy: first the keys of leased and delayed messages, then the keys of returned messages. Of
 //! the returned messages, the first one of each key is delivered next.
 
-use ringway_protocol::QueueId;
+use ringway_protocol::{Level, QueueId};
 
 use crate::clock::Now;
 use crate::containers::slab::NIL;
-use crate::log::changes::reservations::first_unused;
+use crate::log::changes::reservations::{RESERVED, first_unused};
 use crate::state::leases::{GRACE_NS, Taker};
 use crate::store::Store;
 
@@ -48,6 +48,19 @@ impl Store {
             }
         }
         self.lead_control(now);
+    }
+
+    /// Skips the sequences that queues with the level `written` may have lost in a power failure.
+    /// Call it after [`Store::record_changes`], before any request.
+    pub fn skip_unsynced_sequences(&mut self) {
+        for queue in self.catalog.iter_mut().filter(|it| it.options.level == Level::Written) {
+            let slot = queue.id.slot() as u32;
+            for log in queue.logs.iter_mut() {
+                let sequence = log.next_sequence() + RESERVED;
+                log.skip_to(&mut self.segments, slot, sequence);
+                self.segments.changes.record_skip(slot, sequence);
+            }
+        }
     }
 
     /// Gives the consumers of the other store time to connect again, and to settle or extend their

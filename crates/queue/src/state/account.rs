@@ -20,7 +20,7 @@ const JOINED_BYTES: u64 = 19 + 7;
 /// Likewise of `GroupNumbered`, `Continued`, `Done`, `Ready`, `Paced`, and `Bound` or `Spread`.
 const NUMBERED_BYTES: u64 = 21;
 const CONTINUED_BYTES: u64 = 13;
-const DONE_BYTES: u64 = 20;
+pub(crate) const DONE_BYTES: u64 = 20;
 const READY_BYTES: u64 = 28;
 const PACED_BYTES: u64 = 23;
 const BOUND_BYTES: u64 = 17;
@@ -70,8 +70,8 @@ pub(crate) struct Books {
     pub reader: RowReader,
     /// The most memory of these and of the queues since the last tidying.
     pub peak_bytes: u64,
-    /// When a store that follows another one counts next, and when it tidies.
-    pub follower_ns: [u64; 2],
+    /// When a store that follows another one was last counted.
+    pub followed_ns: u64,
     /// How many more times the store is tidied unless it changes.
     pub tidyings: u8,
     /// The position in the catalog at which the tidying continues.

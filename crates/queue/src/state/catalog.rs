@@ -16,6 +16,7 @@ use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection}
 use super::queue::Queue;
 use crate::containers::heap::heap;
 use crate::containers::ids::{FIRST_NUMBER, LOWER_BITS, NS_PER_NUMBER, number};
+use crate::containers::slab::is_spare;
 use crate::containers::tally::Tally;
 use crate::containers::tracker::Tracker;
 use crate::log::changes::Change;
@@ -182,6 +183,19 @@ impl Catalog {
         assert!(place < SLOTS as usize, "a shard makes fewer than ten million queues a second");
         self.slots.push(Slot { number: self.first.0 + place as u64, queue: None });
         place
+    }
+
+    /// Frees spare room. The slots stay, because their numbers must not repeat.
+    pub fn shrink(&mut self) {
+        if is_spare(self.slots.len(), self.len()) && self.tracker.is_empty() {
+            self.slots.shrink_to_fit();
+            self.free.shrink_to_fit();
+            self.tracker.truncate(0);
+        }
+        // The root of an emptied tree would keep a page of the allocator.
+        if self.names.is_empty() && self.deleted.is_empty() {
+            (self.names, self.deleted) = Default::default();
+        }
     }
 
     pub fn len(&self) -> usize {

@@ -7,7 +7,8 @@ use std::ops::Range;
 use ringway_protocol::QueueId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::containers::heap::tree_bytes;
+use ringway_workflows::tree_bytes;
+
 use crate::containers::packed::{Packed, Row};
 use crate::log::changes::Change;
 use crate::log::dead_letter::LastError;
@@ -146,7 +147,7 @@ impl Told {
     }
 
     fn error_bytes(&self) -> usize {
-        self.text_bytes + tree_bytes::<(u64, LastError, usize)>(self.errors.len())
+        self.text_bytes + tree_bytes::<u64, (LastError, usize)>(self.errors.len())
     }
 }
 

@@ -286,6 +286,31 @@ fn a_quota_counts_the_queues_of_all_partitions() {
 }
 
 #[test]
+fn deleted_queues_leave_little_in_the_tables_of_their_partitions() {
+    const QUEUES: usize = 100;
+    let config = StoreConfig { queues_max: usize::MAX, ..config() };
+    let stores = Stores::new(Partitions::new(8, 1), 0, config);
+    let mut shard = Shard { stores, queues: Vec::new(), ns: 0 };
+    let memory = |shard: &Shard| shard.stores.iter().map(Store::memory_bytes).sum::<u64>();
+    let new = memory(&shard);
+    for number in 0..8 * QUEUES {
+        let declared = shard.stores.at(number % 8).declare(&format!("q{number}"), None);
+        shard.queues.push(declared.unwrap().0);
+        shard.put(number, 100);
+    }
+    for queue in shard.queues.clone() {
+        shard.stores.of(queue).delete(queue).unwrap();
+    }
+    while shard.ns < 60 * SECOND {
+        shard.ns += SECOND / 100;
+        shard.turn();
+        shard.stores.keep_accounts(Default::default());
+    }
+    let left = memory(&shard).saturating_sub(new) as usize;
+    assert!(left < 8 * QUEUES * 40, "{left}");
+}
+
+#[test]
 fn accounts_catch_up_in_steps_and_then_let_the_shard_sleep() {
     let stores = Stores::new(Partitions::new(2, 1), 0, StoreConfig { queues_max: 300, ..config() });
     let mut shard = Shard { stores, queues: Vec::new(), ns: 0 };

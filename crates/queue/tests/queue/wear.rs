@@ -144,3 +144,29 @@ fn a_queue_in_memory_repeats_no_sequence_although_the_clock_stands_still() {
         }
     }
 }
+
+#[test]
+fn a_power_failure_repeats_no_sequence_of_unsynced_messages() {
+    for attributes in [&[][..], &[Attribute::Priority(3)], &[Attribute::Key(b"k")]] {
+        let (mut host, mut last) = (Host::new(Level::Written), None);
+        host.stage.store.append_changes(&mut host.log);
+        let mut synced = 0;
+        for round in 0..20 {
+            for _ in 0..3 {
+                let (sequence, mut changes) = (Some(host.put(attributes)), Vec::new());
+                assert!(sequence > std::mem::replace(&mut last, sequence));
+                if host.stage.store.append_changes(&mut changes) {
+                    host.log.extend(changes);
+                    synced += 1;
+                }
+            }
+            host.restart(round % 2 == 1);
+            host.stage.store.skip_unsynced_sequences();
+            host.stage.store.check_invariants();
+        }
+        assert!((19..=20).contains(&synced), "one sync after each start");
+        assert_eq!(host.stage.store.messages(), synced);
+        let (_, taken) = host.stage.take_for_group(host.queue, GroupId::DEFAULT, 99);
+        assert!(taken.len() as u64 == synced || matches!(attributes, [Attribute::Key(_)]));
+    }
+}

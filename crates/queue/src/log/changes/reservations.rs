@@ -1,8 +1,13 @@
-//! Keeps the sequences of queues with the level `memory` unique across restarts.
+//! Keeps the sequences of lost messages from being used again. Clients may still know them.
 //!
-//! Their messages are not recorded, but clients may still know their sequences. So such a queue
-//! records a sequence far ahead, at which the next store continues. Its declaration stands for the
-//! first reservation. One reservation covers all logs of the queue.
+//! A queue with the level `memory` records a sequence far ahead, at which the next store continues.
+//! Its declaration stands for the first reservation. One reservation covers all logs of the queue.
+//!
+//! A queue with the level `written` loses messages only with its host, and then skips as many
+//! sequences in each of its logs. The first message of a further log is synced, so that the next
+//! store knows of all logs.
+
+use ringway_protocol::Level;
 
 use super::{Change, Changes};
 use crate::clock::Now;
@@ -10,7 +15,7 @@ use crate::log::logs::{count_of, first_of, priority_of};
 
 /// Sequences of a reservation. It is renewed when half of them are left, which is more than a
 /// batch and a segment hold. A restart skips the rest: 52 bits suffice for millions of restarts.
-const RESERVED: u64 = 1 << 28;
+pub(crate) const RESERVED: u64 = 1 << 28;
 /// The highest count that the clock can cause, so that a wrong clock leaves enough sequences.
 const BY_CLOCK_MAX: u64 = 3 << 50;
 
@@ -24,8 +29,11 @@ impl Changes {
     /// Reserves sequences if necessary, before a log opens segments from this sequence on.
     #[inline]
     pub fn reserve_sequences(&mut self, queue: u32, sequence: u64) {
-        if self.recorded.is_some() && count_of(sequence) >= RESERVED / 2 {
+        let Some(recorded) = &mut self.recorded else { return };
+        if count_of(sequence) >= RESERVED / 2 {
             self.renew_reservation(queue, sequence);
+        } else if count_of(sequence) == 0 && priority_of(sequence) > 0 {
+            recorded.must_sync |= recorded.level(queue) == Level::Written;
         }
     }
 
@@ -40,9 +48,14 @@ impl Changes {
         }
         *end = count + RESERVED;
         let sequence = sequence - first_of(priority_of(sequence)) + RESERVED;
+        self.record_skip(queue, sequence);
+        self.journal.hold_all_replies();
+    }
+
+    /// Records where a log continues, with a sync at any level.
+    pub(crate) fn record_skip(&mut self, queue: u32, sequence: u64) {
         if let Some(out) = self.begin(None) {
             Change::Continued { queue, sequence }.encode(out);
         }
-        self.journal.hold_all_replies();
     }
 }

@@ -7,8 +7,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use ringway_workflows::tree_bytes;
+
 use super::merged;
-use crate::containers::heap::tree_bytes;
 use crate::containers::packed::Packed;
 use crate::containers::pages::Table;
 use crate::containers::rarely::Nothing;
@@ -42,7 +43,7 @@ impl Pieces {
 
     pub fn heap_bytes(&self) -> usize {
         // An emptied tree keeps its root.
-        let tree = tree_bytes::<(u64, Piece)>(self.tree.len().max(1));
+        let tree = tree_bytes::<u64, Piece>(self.tree.len().max(1));
         tree + self.recent.capacity() * size_of::<Piece>() + self.packed.heap_bytes()
     }
 

@@ -85,11 +85,17 @@ impl Segment {
             0
         };
         let [runs, live, kept] = self.done.runs(self.messages);
-        let starts = runs + 1 + runs.min(self.bytes_of_use() / small_bytes);
-        let start_bytes = RUN_BYTES + CUT_BYTES + self.rows.shared_stub_bytes;
+        let (borders, start_bytes) = self.borders(runs, small_bytes);
+        let starts = runs + borders;
         share.tables.checkpoint =
             u64::from(self.rows.bytes + unread_bytes) + u64::from(starts) * u64::from(start_bytes);
-        share.runs = [live + starts - runs, kept + u32::from(kept > 0)];
+        share.runs = [live + borders, kept + u32::from(kept > 0)];
+    }
+
+    /// Returns how many borders of other segments can cut so many runs, and the bytes of each.
+    pub fn borders(&self, runs: u32, small_bytes: u32) -> (u32, u32) {
+        let bytes = RUN_BYTES + CUT_BYTES + self.rows.shared_stub_bytes;
+        (1 + runs.min(self.bytes_of_use() / small_bytes), bytes)
     }
 
     /// Adds the rows of the new messages, as `write_outlined` will write them.

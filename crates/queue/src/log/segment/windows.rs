@@ -99,6 +99,12 @@ impl Windows {
         self.wanted.borrow_mut().insert(at, Wanted { number, indices, is_demanded: false });
     }
 
+    /// Returns the memory of the wanted windows. It is not part of the segment's, because readers
+    /// do not mark that as changed.
+    pub fn wanted_bytes(&self) -> usize {
+        self.wanted.borrow().heap_bytes()
+    }
+
     /// Forgets the wanted window with a message, which must exist.
     pub fn end_want(&mut self, index: u32) -> Wanted {
         let at = self.wanted_before(index);
@@ -179,9 +185,7 @@ impl Windows {
 
 impl Heap for Windows {
     fn heap_bytes(&self) -> usize {
-        // Wants change unnoticed. They are few, and become loaded windows within moments.
-        let wanted = size_of::<Wanted>() * self.loaded.capacity().max(4);
-        wanted + self.loaded.heap_bytes() + self.loaded.iter().map(Heap::heap_bytes).sum::<usize>()
+        self.loaded.heap_bytes() + self.loaded.iter().map(Heap::heap_bytes).sum::<usize>()
     }
 }
 

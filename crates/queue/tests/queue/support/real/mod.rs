@@ -121,6 +121,10 @@ impl Real {
         }
         if self.commands.is_multiple_of(23) {
             self.store.tidy_all();
+            for store in [&mut self.follower, &mut self.outlined] {
+                store.follow_accounts();
+                store.tidy_following();
+            }
         }
         self.sliced.add(changes);
         outcome
@@ -214,6 +218,12 @@ impl Real {
         let name = expand(words.word(0));
         let (id, created) =
             self.store.declare(&name, options.map(|options| options.to_protocol()))?;
+        if created && self.commands % 2 == 1 {
+            // The numbers of its groups are about to need more than 16 bits.
+            let mut worn = self.store.groups_of_part(id)?;
+            worn.last_incarnation = 65_534;
+            self.store.restore_groups(id, &worn, self.now())?;
+        }
         self.queues.push((name, id));
         Ok(Outcome::text(if created { "created" } else { "exists" }))
     }
