@@ -5,6 +5,7 @@ use ringway_protocol::options::OPTIONS_BYTES;
 use super::control::Control;
 use super::features::Featured;
 use super::groups::Group;
+use super::leases::size::PIECE_BYTES;
 use super::queue::{Queue, Rare, StoppedMove};
 use crate::containers::heap::Heap;
 use crate::log::logs::SCHEDULED;
@@ -153,7 +154,9 @@ impl Queue {
                 delayed.checkpoint_bytes(),
             );
         }
-        let (mut needed, mut cuts) = (group.held(), group.held());
+        // Leased messages cut the done ones once for each piece.
+        let pieces = group.leased.min(self.account.leases.checkpoint / u64::from(PIECE_BYTES));
+        let (mut needed, mut cuts) = (group.held(), group.held() - group.leased + pieces);
         for log in self.logs.urgent_first().map(|priority| self.logs.at(priority)) {
             // A store that follows has a new group one change before its cursors.
             if index >= log.cursors.len() || !log.cursors.at(index).active {

@@ -4,7 +4,7 @@
 //! that was never issued, without storing either.
 
 mod consumers;
-mod size;
+pub(crate) mod size;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -10,7 +10,7 @@ use crate::log::timers::Timer;
 
 /// Bytes of the change `Leased` without its pieces, and of each piece.
 const LEASED_BYTES: u32 = 27;
-const PIECE_BYTES: u32 = 21;
+pub(crate) const PIECE_BYTES: u32 = 21;
 /// Bytes of the changes `Pushed` or `Pooled`, `Received` and `Begun`.
 const PUSHED_BYTES: u32 = 13;
 const RECEIVED_BYTES: u32 = 21;
