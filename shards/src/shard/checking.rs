@@ -40,7 +40,7 @@ impl<W: World> Shard<W> {
                 whole.apply(changes)
             });
             read.expect("the checkpoint is intact");
-            // Each slice repeats some bytes for each log. The tiny ones of a trial have little else.
+            // Each slice repeats some bytes for each log, and tiny ones have little else.
             if trials::Size::Slice.or(0) > 0 && bytes > 0 {
                 let mut joined = Vec::new();
                 whole.write_state(&mut |part| joined.write_all(part)).expect("it is in memory");
