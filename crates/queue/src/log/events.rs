@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use ringway_protocol::{Kind, QueueId};
 
-use crate::containers::heap::heap;
+use crate::containers::heap::{Heap, heap};
 use crate::containers::wheel::TimerId;
 use crate::log::job_ends::{JobEnd, JobEnds};
 
@@ -56,6 +56,17 @@ pub(crate) struct News {
     pub topic: Topic,
     pub reply: Rc<str>,
     pub job_end: Option<Box<JobEnd>>,
+}
+
+impl Heap for News {
+    fn heap_bytes(&self) -> usize {
+        // The reply has all texts of the job again, and its two counters.
+        let text = self.reply.len() + 2 * size_of::<usize>();
+        text + self
+            .job_end
+            .as_ref()
+            .map_or(0, |it| size_of::<JobEnd>() + it.tokens.heap_bytes() + text)
+    }
 }
 
 /// The sleeping requests of a store, by their slots among all waiting requests.

@@ -2,6 +2,8 @@
 
 use ringway_protocol::QueueId;
 
+use crate::containers::heap::Heap;
+
 /// Messages that the server itself puts into a queue, which is identified by its name.
 #[derive(Clone, Debug)]
 pub struct Posting {
@@ -25,4 +27,11 @@ pub enum Notice {
     Dying(Posting, Condemned),
     /// Asks a workflow whether it needs a step that has returned from the dead letters.
     Replayed(Posting, Condemned),
+}
+
+impl Heap for Notice {
+    fn heap_bytes(&self) -> usize {
+        let (Self::Ended(posting) | Self::Dying(posting, _) | Self::Replayed(posting, _)) = self;
+        posting.queue.capacity() + posting.records.heap_bytes()
+    }
 }

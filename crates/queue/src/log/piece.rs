@@ -104,6 +104,13 @@ impl Piece {
         continues
     }
 
+    /// Returns true if a checkpoint can name the next messages together with these. Only the border
+    /// of a segment or a slice is between them.
+    pub fn is_cut_from(&self, next: &Piece) -> bool {
+        let history = |it: &Piece| (it.deliveries, it.first_ms, it.losses);
+        !self.is_settled() && self.end() == next.sequence && history(self) == history(next)
+    }
+
     /// Returns the sequences and the segment of the messages.
     pub fn run(&self) -> FreeRun {
         FreeRun { sequence: self.sequence, slot: self.segment, count: self.count }

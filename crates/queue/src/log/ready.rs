@@ -85,6 +85,12 @@ impl Ready {
         self.pieces.checkpoint_bytes()
     }
 
+    /// Returns how many runs of adjacent messages it has at most.
+    pub fn runs_max(&self) -> u64 {
+        let passed = self.passed.blocks.len() as u64 * BITS / 2;
+        (self.pieces.count() as u64 + passed).min(self.messages)
+    }
+
     /// Frees the buffers that an empty index keeps for later messages.
     pub fn shrink(&mut self) {
         if self.is_empty() {

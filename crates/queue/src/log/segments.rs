@@ -671,7 +671,10 @@ fn dead_of(segment: &Segment, entries: u32) -> u32 {
     entries.saturating_sub(segment.live + segment.kept)
 }
 
-heap!(Segments: slots, tracker, handles, lingering, blobs, room, news, notices, changes, directory);
+heap!(
+    Segments: slots, tracker, handles, lingering, blobs, room, news, notices, changes, directory;
+    each news, notices
+);
 heap!(Handles: all);
 
 #[cfg(test)]

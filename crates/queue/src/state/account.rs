@@ -154,9 +154,10 @@ impl Queue {
                 delayed.checkpoint_bytes(),
             );
         }
-        // Leased messages cut the done ones once for each piece.
-        let pieces = group.leased.min(self.account.leases.checkpoint / u64::from(PIECE_BYTES));
-        let (mut needed, mut cuts) = (group.held(), group.held() - group.leased + pieces);
+        // Held and returned messages cut the done ones once for each piece.
+        let leased = group.leased.min(self.account.leases.checkpoint / u64::from(PIECE_BYTES));
+        let delayed = group.delayed.as_ref().map_or(0, |it| it.pieces() as u64);
+        let (mut needed, mut cuts) = (group.held(), leased + delayed + u64::from(group.keys.count));
         for log in self.logs.urgent_first().map(|priority| self.logs.at(priority)) {
             // A store that follows has a new group one change before its cursors.
             if index >= log.cursors.len() || !log.cursors.at(index).active {
@@ -166,7 +167,8 @@ impl Queue {
             owned.retries +=
                 Bytes::new(cursor.returned_heap_bytes(), cursor.returned_checkpoint_bytes());
             needed += log.ready(index) + cursor.suspects();
-            cuts += cursor.returned() + cursor.suspects() + cursor.skipped.ranges() as u64 + 1;
+            cuts +=
+                cursor.ready.runs_max() + cursor.suspects() + cursor.skipped.ranges() as u64 + 1;
         }
         // Each run of messages that are done only for this group is one change.
         let scheduled = self.logs.get(SCHEDULED).map_or(0, |log| log.live);

@@ -41,6 +41,11 @@ impl Pieces {
         self.tried + self.packed.len()
     }
 
+    /// Returns the number of all pieces.
+    pub fn count(&self) -> usize {
+        self.tree.len() + self.recent.len() + self.packed.len()
+    }
+
     pub fn heap_bytes(&self) -> usize {
         // An emptied tree keeps its root.
         let tree = tree_bytes::<u64, Piece>(self.tree.len().max(1));
@@ -58,8 +63,13 @@ impl Pieces {
         group: u16,
         mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut tried = self.tree.values().copied().filter(Piece::has_history);
-        tried.try_for_each(|messages| write(&Change::Ready { queue, group, messages }))?;
+        let mut tried = self.tree.values().copied().filter(Piece::has_history).peekable();
+        while let Some(mut messages) = tried.next() {
+            while let Some(next) = tried.next_if(|next| messages.is_cut_from(next)) {
+                messages.count += next.count;
+            }
+            write(&Change::Ready { queue, group, messages })?;
+        }
         write_packed(&self.packed, queue, group, write)
     }
 

@@ -191,12 +191,7 @@ impl SplitLease {
         let (mut all, mut next) = (Vec::new(), 0);
         for &(index, piece) in &self.pieces {
             all.extend((index > next).then(|| Piece::settled(index - next)));
-            let history = |it: &Piece| (it.deliveries, it.first_ms, it.losses);
-            // The border of two slices may have cut a piece.
-            let is_cut = |it: &&mut Piece| {
-                !it.is_settled() && it.end() == piece.sequence && history(it) == history(&piece)
-            };
-            match all.last_mut().filter(is_cut) {
+            match all.last_mut().filter(|it| it.is_cut_from(&piece)) {
                 Some(front) => front.count += piece.count,
                 None => all.push(piece),
             }
