@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from itertools import islice
 from pathlib import Path
 
@@ -41,9 +42,11 @@ class Server:
         self.ask([(GREET, b"RWAY" + struct.pack("<4H", 4, 4, 0, 0))])
 
     def memory(self) -> int:
+        """Returns the bytes of its private memory."""
         return int(re.findall(r"RssAnon:\s*(\d+)", self.status.read_text())[0]) << 10
 
     def ask(self, requests: Iterable[Request]) -> list[bytes]:
+        """Returns the replies in the order of their requests. Fails at a refusal."""
         replies: list[bytes] = []
         rest = iter(requests)
         while some := list(islice(rest, IN_FLIGHT)):
@@ -59,37 +62,46 @@ class Server:
         return replies
 
     def declare(self, names: Iterable[str], **options: int) -> list[bytes]:
+        """Returns the encoded ids of the queues."""
         asks = (text(declare={"name": name, "options": options}) for name in names)
         replies = self.ask((CONTROL, struct.pack("<Q", 1) + ask) for ask in asks)
         return [struct.pack("<Q", int(json.loads(reply)["queue"])) for reply in replies]
 
     def consume(self, queues: list[bytes]) -> None:
-        while taken := [it for it in zip(queues, self.ask(map(take, queues))) if count(it[1])]:
-            self.ask(settle(ACK, queue, reply, 0, count(reply)) for queue, reply in taken)
+        """Acknowledges all ready messages."""
+        while any(map(count, replies := self.ask(map(take, queues)))):
+            taken = zip(queues, replies, strict=True)
+            self.ask(settle(ACK, queue, it, 0, count(it)) for queue, it in taken if count(it))
 
 
 def text(**fields: object) -> bytes:
+    """Returns the JSON of a request."""
     return json.dumps(fields).encode()
 
 
 def put(queue: bytes, attributes: bytes = b"") -> Request:
+    """Returns a put of one message with 100 bytes."""
     head = struct.pack("<IIIHH", 1, 0, 100 + len(attributes), len(attributes), 0)
     return PUT, queue + head + attributes + bytes(100)
 
 
 def take(queue: bytes) -> Request:
+    """Returns a take that does not wait."""
     return TAKE, queue + struct.pack("<6I", IN_FLIGHT, 0, 0, 600_000, 0, 0)
 
 
 def count(taken: bytes) -> int:
+    """Returns the number of messages in a delivery."""
     return int.from_bytes(taken[12:16], "little")
 
 
 def settle(kind: int, queue: bytes, taken: bytes, first: int, messages: int) -> Request:
+    """Returns a request that acknowledges or returns a range of a delivery."""
     return kind, queue + taken[:8] + struct.pack("<4I", 1, 0, first, messages)
 
 
 def queues(server: Server, number: int) -> None:
+    """Lets queues exist at the same time, each for one message."""
     declared = server.declare(f"customer-{n}" for n in range(number))
     server.ask(map(put, declared))
     server.consume(declared)
@@ -97,6 +109,8 @@ def queues(server: Server, number: int) -> None:
 
 
 def ids(tag: int, prefix: bytes, option: str) -> Callable[[Server, int], None]:
+    """Returns a load whose messages have ids in this attribute, and which outlasts them."""
+
     def load(server: Server, number: int) -> None:
         [queue] = server.declare(["orders"], **{option: KEPT_SECONDS * 1000})
         values = (prefix + b"order-%d" % n for n in range(number))
@@ -108,6 +122,7 @@ def ids(tag: int, prefix: bytes, option: str) -> Callable[[Server, int], None]:
 
 
 def finish_instances(server: Server, numbers: range, keep: str = "7d") -> None:
+    """Starts instances of a workflow, and waits for their ends."""
     [flow] = server.declare(["order.flow"])
     server.ask([(WORKFLOW, flow + text(define=f'keep = "{keep}"\n[wait]\ndelay = "1ms"'))])
     starts = (text(start={"id": f"order-{n:07}", "input": "{}"}) for n in numbers)
@@ -118,11 +133,13 @@ def finish_instances(server: Server, numbers: range, keep: str = "7d") -> None:
 
 
 def instances(server: Server, number: int) -> None:
+    """Finishes instances, and waits until they are forgotten."""
     finish_instances(server, range(number), f"{KEPT_SECONDS}s")
     time.sleep(KEPT_SECONDS)
 
 
 def fail_messages(server: Server, numbers: range) -> None:
+    """Leaves messages that each wait for a retry at another time."""
     [queue] = server.declare(["jobs"], backoff_ms=3_600_000, backoff_max_ms=7_200_000)
     server.ask(put(queue) for _ in numbers)
     while count(taken := server.ask([take(queue)])[0]):
@@ -143,6 +160,7 @@ STAYING: dict[str, Callable[[Server, range], None]] = {
 
 @contextmanager
 def serve(options: argparse.Namespace, folder: str) -> Iterator[Server]:
+    """Runs a server with its data in the folder."""
     ready = Path(folder, "port")
     ready.unlink(missing_ok=True)
     command = [options.program, "serve", f"--data={folder}/data", f"--port-file={ready}"]
@@ -158,6 +176,7 @@ def serve(options: argparse.Namespace, folder: str) -> Iterator[Server]:
 
 
 def measure(options: argparse.Namespace, name: str) -> str:
+    """Runs a load, and describes the result."""
     number = options.count
     with tempfile.TemporaryDirectory() as folder:
         if name in STAYING:
@@ -181,6 +200,7 @@ def measure(options: argparse.Namespace, name: str) -> str:
 
 
 def main() -> None:
+    """Runs the loads at the same time, since they mostly wait."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program")
     parser.add_argument("--shards", type=int, default=1)
@@ -189,7 +209,7 @@ def main() -> None:
     options = parser.parse_args()
     names = options.only or [*PASSING, *STAYING]
     with ThreadPoolExecutor(len(names)) as pool:
-        for name, line in zip(names, pool.map(lambda name: measure(options, name), names)):
+        for name, line in zip(names, pool.map(partial(measure, options), names), strict=True):
             sys.stdout.write(f"{name:10} {line}\n")
 
 
