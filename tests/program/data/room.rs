@@ -269,7 +269,7 @@ fn a_disk_that_fills_up_refuses_new_groups_of_a_spread_queue() {
     within("a group is refused", PATIENCE, || {
         names.find(|name| client.declare(name, None).is_err());
         let created = client.create_group(queue, "audit", Start::Latest, GroupFlags::default());
-        created.iter().for_each(|_| _ = client.delete_group(queue, "audit").expect("deleted"));
+        created.iter().for_each(|_| client.delete_group(queue, "audit").expect("deleted"));
         created.is_err_and(|why| why.to_string().contains("its last room"))
     });
 }
