@@ -41,10 +41,11 @@ use super::folder::{CHECKPOINT_COPY, Folder, file_name, sync_folder, unfinished}
 use super::format::{ALL, FileHeader, FileKind, PARTITIONS_MAX, StoredFile};
 use super::groups::Volume;
 use super::manifest::{MANIFEST, Manifest};
+use super::names;
 use super::places::{self, Places, Sum};
 use super::room::is_memory;
 use crate::limits::{
-    ABSTRACT_BYTES_MAX, ABSTRACTS_DIVISOR, HUGE_PAGES_FROM_BYTES, LOG_START_BYTES,
+    ABSTRACT_BYTES_MAX, ABSTRACTS_DIVISOR, FREE_BYTES_MIN, HUGE_PAGES_FROM_BYTES, LOG_START_BYTES,
 };
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::{Payload, Payloads};
@@ -579,6 +580,12 @@ impl Archive {
         {
             self.make_room_to_start(others as u64 + 1)?;
         }
+        if self.room().free_bytes >= FREE_BYTES_MIN {
+            // Each log gets a current file and a next one.
+            let first = if let Need::First { others } = need { 2 * (others + 1) } else { 0 };
+            let files = lock(&self.files).all.len() + first;
+            names::reserve(self.folder.path(), files as u64);
+        }
         let (whole, reuses) = (self.sizes().log_bytes, self.needs_whole_file(header.owner));
         self.add_log_file(header.owner, need, |reserve| {
             let mut files = lock(&self.files);
@@ -633,11 +640,12 @@ impl Archive {
     pub fn delete_unused(&self, log: &DataFile) -> Result<(), StorageError> {
         let StoredFile { path, header, .. } = &log.stored;
         lock(&self.files).all.remove(&header.name());
-        if self.measure().free_bytes > 0 || log.length() < LOG_START_BYTES {
+        let kept = self.folder.path().join(unfinished(&format!("unused-{}", file_name(header))));
+        let is_kept = self.measure().free_bytes == 0 && log.length() >= LOG_START_BYTES;
+        // If the directory has no room for the new name, the other files get that of the old one.
+        if !is_kept || fs::rename(path, &kept).is_err() {
             return fs::remove_file(path).map_err(StorageError::at(path));
         }
-        let kept = self.folder.path().join(unfinished(&format!("unused-{}", file_name(header))));
-        fs::rename(path, &kept).map_err(StorageError::at(path))?;
         lock(&self.files).inherited.push((header.owner, (kept, log.length())));
         Ok(())
     }

@@ -26,6 +26,7 @@ pub mod inspect;
 pub mod loader;
 pub mod log;
 pub mod manifest;
+mod names;
 mod needed;
 mod parity;
 pub mod places;

@@ -102,6 +102,33 @@ impl Disk {
         let program = env!("CARGO_BIN_EXE_ringway");
         Server::start_as(self.command("rw", program), &arguments.each_ref().map(String::as_str))
     }
+
+    /// Blocks that this server frees refill those that ext4 reserves for root.
+    fn serve_as_user(&self, shards: &str) -> Server {
+        let program = self.folder.path().join("ringway");
+        if !program.exists() {
+            let mut prepare = self.command("rw", "sh");
+            prepare.args(["-c", r#"cp "$0" "$1" && chmod 755 "$2" && chown 2000100 "$3""#]);
+            prepare.arg(env!("CARGO_BIN_EXE_ringway")).arg(&program).arg(self.folder.path());
+            Finished::new(prepare.arg(self.path()).output().expect("a shell")).well();
+        }
+        let mut command = self.command("rw", "setpriv");
+        command.args(["--reuid=2000100", "--regid=2000100", "--clear-groups"]).arg(&program);
+        let [_, _, flag, data] = self.arguments();
+        Server::start_as(command, &["--shards", shards, "--spin=0s", &flag, &data])
+    }
+
+    /// Fills the disk once the server has a reserve of so many bytes, and kills the server.
+    fn fill_as_root(&self, server: Server, reserve_bytes: u64) {
+        let inside = format!("/proc/{}/root{}", server.pid(), self.path().display());
+        let reserve = PathBuf::from(&inside).join("queues/reserve-logs.new");
+        within("the server keeps a reserve", PATIENCE, || {
+            reserve.metadata().is_ok_and(|it| it.len() >= reserve_bytes)
+        });
+        let mut shell = Command::new("sh");
+        let filled = shell.args(["-c", "cat /dev/zero >other"]).current_dir(inside).output();
+        assert!(!filled.expect("a shell").status.success());
+    }
 }
 
 #[ignore = "needs mkfs, and root for loop devices"]
@@ -176,32 +203,13 @@ fn files_are_freed_after_a_restart_on_a_disk_that_another_program_keeps_full() {
 fn an_ordinary_user_restarts_and_consumes_on_a_disk_that_root_has_filled() {
     for shards in ["1", "12"] {
         let disk = Disk::new("ext4", SMALL_BYTES);
-        // Blocks that the server frees refill those that ext4 reserves for root.
-        let program = disk.folder.path().join("ringway");
-        let mut prepare = disk.command("rw", "sh");
-        prepare.args(["-c", r#"cp "$0" "$1" && chmod 755 "$2" && chown 2000100 "$3""#]);
-        prepare.arg(env!("CARGO_BIN_EXE_ringway")).arg(&program).arg(disk.folder.path());
-        Finished::new(prepare.arg(disk.path()).output().expect("a shell")).well();
-        let serve = || {
-            let mut command = disk.command("rw", "setpriv");
-            command.args(["--reuid=2000100", "--regid=2000100", "--clear-groups"]).arg(&program);
-            let [_, _, flag, data] = disk.arguments();
-            Server::start_as(command, &["--shards", shards, "--spin=0s", &flag, &data])
-        };
+        let serve = || disk.serve_as_user(shards);
         let server = serve();
         let client = server.client();
         let queue = client.declare("jobs", None).expect("declared");
         let payloads = vec![vec![b'x'; 2_000]; 500];
         (0..20).for_each(|_| _ = client.put(queue, &payloads).expect("there is room"));
-        let inside = format!("/proc/{}/root{}", server.pid(), disk.path().display());
-        let reserve = PathBuf::from(&inside).join("queues/reserve-logs.new");
-        within("the server keeps a reserve", PATIENCE, || {
-            reserve.metadata().is_ok_and(|it| it.len() >= 2 << 20)
-        });
-        let mut shell = Command::new("sh");
-        let filled = shell.args(["-c", "cat /dev/zero >other"]).current_dir(inside).output();
-        assert!(!filled.expect("a shell").status.success());
-        drop(server);
+        disk.fill_as_root(server, 2 << 20);
         let server = serve();
         let client = server.client();
         // Single takes write more than the first log file has.
@@ -210,6 +218,25 @@ fn an_ordinary_user_restarts_and_consumes_on_a_disk_that_root_has_filled() {
             assert!(!client.take(queue, &one).expect("the log has room").is_empty());
         }
         assert_eq!(drain(&client, queue, Duration::ZERO).len(), 8_000);
+    }
+}
+
+#[ignore = "needs mkfs, and root for loop devices"]
+#[test]
+fn a_start_on_a_full_disk_has_room_for_the_names_of_its_files() {
+    // The names of so many logs just fill the first block of a directory.
+    for shards in [12, 13] {
+        let disk = Disk::new("ext4", SMALL_BYTES / 4);
+        let server = disk.serve_as_user(&shards.to_string());
+        let inside = format!("/proc/{}/root{}/queues", server.pid(), disk.path().display());
+        within("each log has its next file", PATIENCE, || {
+            let files = std::fs::read_dir(&inside).expect("it is mounted").flatten();
+            files.filter(|it| it.path().extension() == Some("ringway".as_ref())).count()
+                >= 2 * shards
+        });
+        disk.fill_as_root(server, 1);
+        let server = disk.serve_as_user(&shards.to_string());
+        assert!(matches!(server.client().open("jobs"), Err(Error::Refused { .. })));
     }
 }
 
