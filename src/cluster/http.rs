@@ -178,15 +178,17 @@ impl Server {
     }
 }
 
-/// Repeats an attempt until this time has passed.
+/// Repeats an attempt until this time has passed since its first failure, which may come late.
 fn patiently<T>(
     time: Duration,
     mut attempt: impl FnMut() -> Result<T, Setback>,
 ) -> Result<T, Failure> {
-    let deadline = Instant::now() + time;
+    let mut failed = None;
     loop {
         match attempt() {
-            Err(Setback::Passing(_)) if Instant::now() < deadline => {
+            Err(Setback::Passing(_))
+                if failed.get_or_insert_with(Instant::now).elapsed() < time =>
+            {
                 std::thread::sleep(super::LOOK);
             }
             Err(Setback::Passing(failure) | Setback::Lasting(failure)) => return Err(failure),
@@ -347,5 +349,18 @@ impl hyper::rt::Write for Connection {
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_that_is_dropped_late_is_repeated() {
+        let time = Duration::from_secs(1);
+        let mut dropped = Some(Setback::Passing(unanswered("host", "it has ended")));
+        let attempt = || dropped.take().inspect(|_| std::thread::sleep(time)).map_or(Ok(()), Err);
+        assert!(patiently(time, attempt).is_ok());
     }
 }
