@@ -92,6 +92,11 @@ ageing: ## the memory of retries and history, and what stays of it: make ageing 
 	cargo build --release --quiet --package ringway
 	@bench/ageing.py $(TARGET)/release/ringway $(ARGS)
 
+.PHONY: versions
+versions: ## CPU time of messages and starts beside another build: make versions ARGS=old/ringway
+	cargo build --release --quiet --package ringway
+	@bench/versions.py $(TARGET)/release/ringway $(ARGS)
+
 tune: ## try 1 to N shards, and recommend --shards and --cpus: make tune ARGS="--batch 256"
 	@$(RINGWAY) tune $(ARGS)
 

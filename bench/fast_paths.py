@@ -52,17 +52,17 @@ LOADS = {
 
 
 @contextmanager
-def serving(program: str, shards: int, without: str) -> Iterator[tuple[str, int]]:
+def serving(program: str, shards: int, *more: str, without: str = "") -> Iterator[tuple[str, int]]:
     """Runs a server on one CPU, and yields its address and process id."""
     with tempfile.TemporaryDirectory() as folder:
         port, cpu = Path(folder, "port"), min(os.sched_getaffinity(0))
-        flags = f"--listen=127.0.0.1:0 --shards={shards} --spin=0s".split()
+        flags = ["--listen=127.0.0.1:0", f"--shards={shards}", "--spin=0s", *more]
         command = ["taskset", "-c", str(cpu), program, "serve", f"--port-file={port}", *flags]
         variables = os.environ | {"WITHOUT_FAST_PATHS": without}
         with subprocess.Popen(command, env=variables, stderr=subprocess.DEVNULL) as server:
             try:
                 while not port.exists() and server.poll() is None:
-                    time.sleep(0.01)
+                    time.sleep(0.002)
                 yield port.read_text().strip(), server.pid
             finally:
                 server.kill()
@@ -106,7 +106,7 @@ def main() -> None:
     for path in arguments.only:
         program, load = arguments.program, arguments.load or LOADS[path]
         shards = 2 if "--route" in load else 1
-        with serving(program, shards, "") as fast, serving(program, shards, path) as general:
+        with serving(program, shards) as fast, serving(program, shards, without=path) as general:
             # Both run at the same time, since the speed of a shared host changes within seconds.
             measure, gains = partial(cost_ns, program, load), []
             for _ in range(arguments.rounds):
