@@ -6,7 +6,8 @@ use crate::containers::slab::NIL;
 use crate::limits::SEGMENT_BYTES;
 use crate::log::blobs::Blob;
 use crate::log::segments::segment_bytes;
-use crate::state::account::DONE_BYTES;
+use crate::log::share::Bytes;
+use crate::state::account::{Account, DONE_BYTES, Owned};
 use crate::store::Store;
 
 /// The allowances of a store. Most of the first is for the roots of empty trees.
@@ -44,7 +45,29 @@ impl Store {
         }
         let tiny = if segment_bytes() == SEGMENT_BYTES { 0 } else { self.border_bytes() };
         let allowance = CHECKPOINT_ALLOWANCE_BYTES + tiny;
-        judge("a checkpoint", self.checkpoint_bytes(), written_bytes, allowance);
+        let counted = self.checkpoint_bytes();
+        judge(
+            "a checkpoint",
+            (counted, &self.by_kind(|it| it.checkpoint)),
+            written_bytes,
+            allowance,
+        );
+    }
+
+    /// Describes one of the two accounts of all queues.
+    fn by_kind(&self, account: fn(Bytes) -> u64) -> String {
+        let mut sums = [0; 9];
+        for queue in self.catalog.iter() {
+            let Account { messages, leases, .. } = queue.account;
+            let Owned { definition, positions, retries, keys, dedup, jobs, history } =
+                measure(queue, &self.workflows);
+            let all =
+                [messages, leases, definition, positions, retries, keys, dedup, jobs, history];
+            sums.iter_mut().zip(all).for_each(|(sum, bytes)| *sum += account(bytes));
+        }
+        let kinds = "messages leases definitions positions retries keys dedup jobs history";
+        let each = kinds.split(' ').zip(sums).map(|(kind, sum)| format!("{kind} {sum}"));
+        Vec::from_iter(each).join(", ")
     }
 
     /// Returns what the account has for borders of segments, which a checkpoint may lack. That
@@ -73,18 +96,19 @@ impl Store {
         let sent = shares.map(|it| it.payload_bytes).sum::<u64>()
             + self.segments.blobs.pool.surplus.pooled() as u64;
         let _of_shard = (self.leases.consumers.leases.clone(), self.segments.cache.clone());
+        let kinds = self.by_kind(|it| it.memory);
         let (counted, mut store) = (self.memory_bytes(), Some(self));
         let freed = weigh(&mut || drop(store.take()));
         if !is_deleting {
-            judge("memory", counted, freed, MEMORY_ALLOWANCE_BYTES + sent);
+            judge("memory", (counted, &kinds), freed, MEMORY_ALLOWANCE_BYTES + sent);
         }
     }
 }
 
-fn judge(what: &str, counted: u64, real: u64, allowance: u64) {
+fn judge(what: &str, (counted, kinds): (u64, &str), real: u64, allowance: u64) {
     let allowed = real..=real + real / 4 + allowance;
     assert!(
         allowed.contains(&counted),
-        "{counted} bytes of {what} are counted, and {real} are used"
+        "{counted} bytes of {what} are counted ({kinds}), and {real} are used"
     );
 }

@@ -89,6 +89,7 @@ impl Memory {
         let mut budget = FORGOTTEN_PER_LOOK_MAX;
         self.window.forget_old(now_ms, &mut budget);
         self.producers.forget_old(now_ms, &mut budget);
+        self.window.raise_floor(now_ms);
         self.window.shrink();
         self.producers.shrink();
         budget == 0
@@ -109,7 +110,11 @@ impl Memory {
 
     /// Returns when [`Memory::forget_old`] has something to do next.
     pub(crate) fn next_forget_ms(&self) -> Option<u64> {
-        let times = [self.window.next_forget_ms(), self.producers.next_forget_ms()];
+        let times = [
+            self.window.next_forget_ms(),
+            self.window.next_floor_ms(),
+            self.producers.next_forget_ms(),
+        ];
         times.into_iter().flatten().min()
     }
 }

@@ -88,6 +88,34 @@ fn messages_with_keys_and_deduplication_ids() {
 }
 
 #[test]
+fn ids_outside_of_their_windows_are_neither_written_nor_counted() {
+    let config = StoreConfig::for_checkpoints(QueueOptions::default(), 1);
+    for (dedup_ms, dedup_messages_max) in [(3_600_000, 300), (150, 0)] {
+        let mut load = Load::new();
+        let usual = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
+        let options = QueueOptions { dedup_ms, dedup_messages_max, ..usual };
+        let queues = ["a", "b", "c", "d", "e", "f"].map(|name| load.stage.declare(name, options));
+        // The puts end half way, and their ids then expire.
+        for round in 0..40 {
+            load.repeat(1, |stage, _, _| {
+                (0..10).for_each(|_| _ = stage.advance(1));
+                for (queue, id) in queues.iter().cycle().zip(0..if round < 20 { 600 } else { 0 }) {
+                    let id = format!("{round} {id}");
+                    stage.put_with(*queue, &[("", &[Attribute::DeduplicationId(id.as_bytes())])]);
+                }
+            });
+            let (blocks, mut state) = (&load.blocks, Vec::new());
+            let read = |at: usize, out: &mut Vec<u8>| std::io::Write::write_all(out, &blocks[at]);
+            let write = &mut |part: &[u8]| std::io::Write::write_all(&mut state, part);
+            let replay = Replay::new(config, blocks.len(), &read);
+            replay.write_state(u64::MAX, write, &mut |_, _| ()).unwrap();
+            load.stage.store.check_checkpoint(state.len() as u64);
+            load.blocks = vec![state];
+        }
+    }
+}
+
+#[test]
 fn scheduled_messages_that_become_due_in_any_order() {
     check("delays", |load, count| {
         let batches = u64::from(count / BATCH);

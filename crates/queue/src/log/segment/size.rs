@@ -95,7 +95,8 @@ impl Segment {
     /// Returns how many borders of other segments can cut so many runs, and the bytes of each.
     pub fn borders(&self, runs: u32, small_bytes: u32) -> (u32, u32) {
         let bytes = RUN_BYTES + CUT_BYTES + self.rows.shared_stub_bytes;
-        (1 + runs.min(self.bytes_of_use() / small_bytes), bytes)
+        let joints = (self.live + self.kept).saturating_sub(runs);
+        (1 + runs.min(joints).min(self.bytes_of_use() / small_bytes), bytes)
     }
 
     /// Adds the rows of the new messages, as `write_outlined` will write them.

@@ -37,6 +37,8 @@ const SPARE_MAX: usize = PUT_STRETCHES_MAX as usize / CHUNK_ENTRIES + 1;
 const ANSWERS: usize = 16;
 /// Bytes of the change for an answer, without its hashes.
 const ANSWER_BYTES: usize = 17;
+/// Expired ids that the account of the next checkpoint may still count.
+const EXPIRED_MAX: u64 = 64;
 /// The index of a few chunks has no more bytes.
 const SMALL_INDEX_BYTES: usize = 48 << 10;
 
@@ -90,7 +92,7 @@ pub struct Window {
 struct Limits {
     window_ms: u64,
     ids_max: u64,
-    /// Ids with lower numbers were outside of an earlier, smaller window.
+    /// Ids with lower numbers have expired, or were outside of an earlier, smaller window.
     floor: u64,
 }
 
@@ -120,10 +122,15 @@ impl Window {
 
     /// Changes the limits. Larger limits do not bring back ids that were outside of the window.
     pub fn set_limits(&mut self, window_ms: u64, ids_max: u32, now_ms: u64) {
+        self.raise_floor(now_ms);
+        (self.limits.window_ms, self.limits.ids_max) = (window_ms, ids_max.min(IDS_MAX).into());
+    }
+
+    /// Leaves the ids outside of the window out of checkpoints, although their chunk stays.
+    pub fn raise_floor(&mut self, now_ms: u64) {
         // All ids in the window arrived after all that are outside, so a binary search finds the
         // first one.
-        let span = self.history.span();
-        let (mut floor, mut end) = (span.next - span.len, span.next);
+        let (mut floor, mut end) = (self.first_written(), self.history.next);
         while floor < end {
             let middle = floor + (end - floor) / 2;
             if self.limits.has(&self.history, middle, now_ms) {
@@ -132,7 +139,20 @@ impl Window {
                 floor = middle + 1;
             }
         }
-        self.limits = Limits { window_ms, ids_max: ids_max.min(IDS_MAX).into(), floor };
+        self.limits.floor = floor;
+    }
+
+    /// Returns when [`Window::raise_floor`] is worth calling next.
+    pub fn next_floor_ms(&self) -> Option<u64> {
+        let number = self.first_written() + EXPIRED_MAX;
+        let at_ms = (number < self.history.answered()).then(|| self.history.answer(number).1)?;
+        Some(at_ms.saturating_add(self.limits.window_ms))
+    }
+
+    /// Returns the number of the first id that a checkpoint has.
+    fn first_written(&self) -> u64 {
+        let counted = self.history.answered().saturating_sub(self.limits.ids_max);
+        self.history.first.max(self.limits.floor).max(counted)
     }
 
     /// Returns the number of ids in memory: those in the window, and up to two chunks of 1,024 that
@@ -151,9 +171,10 @@ impl Window {
     }
 
     pub fn checkpoint_bytes(&self) -> usize {
+        let first = self.first_written();
+        let ids @ 1.. = (self.history.next - first) as usize else { return 0 };
         // The first answer needs its time, even if a forgotten one had the same.
-        let first = if self.is_empty() { 0 } else { TIME_BYTES };
-        self.len() * size_of::<Digest>() + self.history.answer_bytes + first
+        ids * size_of::<Digest>() + self.history.answer_bytes_from(first) + TIME_BYTES
     }
 
     /// Frees the memory that a burst has left, if only one chunk of ids remains.
@@ -236,8 +257,7 @@ impl Window {
         queue: u32,
         add: &mut dyn FnMut(u64, Change<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (history, span, mut hashes) = (&self.history, self.history.span(), Vec::new());
-        let mut number = (span.next - span.len).max(self.limits.floor);
+        let (history, mut number, mut hashes) = (&self.history, self.first_written(), Vec::new());
         while number < history.answered() {
             let (sequence, at_ms) = history.answer(number);
             hashes.clear();
@@ -307,6 +327,16 @@ struct Answer {
     at: u64,
 }
 
+impl Answer {
+    fn index(self) -> usize {
+        self.at as usize % CHUNK_ENTRIES
+    }
+
+    fn at_ms(self) -> u64 {
+        self.at >> INDEX_BITS
+    }
+}
+
 const _: () = assert!(size_of::<Answer>() == 16, "an id that comes alone takes 32 B");
 
 /// 1,024 ids and the answers to them.
@@ -334,10 +364,12 @@ impl Chunk {
 
     /// Returns the sequence and the time in milliseconds for an id.
     fn answer(&self, index: usize) -> (u64, u64) {
-        let index_of = |answer: &Answer| answer.at as usize % CHUNK_ENTRIES;
-        let after = self.answers.partition_point(|answer| index_of(answer) <= index);
-        let answer = &self.answers[after - 1];
-        (answer.sequence + (index - index_of(answer)) as u64, answer.at >> INDEX_BITS)
+        let answer = self.answers_up_to(index).last().expect("the id has an answer");
+        (answer.sequence + (index - answer.index()) as u64, answer.at_ms())
+    }
+
+    fn answers_up_to(&self, index: usize) -> &[Answer] {
+        &self.answers[..self.answers.partition_point(|answer| answer.index() <= index)]
     }
 }
 
@@ -389,6 +421,16 @@ impl History {
 
     fn heap_bytes(&self) -> usize {
         self.chunk_bytes + (self.chunks.capacity() + self.spare.capacity()) * size_of::<Chunk>()
+    }
+
+    /// Returns the bytes that the answers have in a checkpoint that begins with a remembered id.
+    fn answer_bytes_from(&self, number: u64) -> usize {
+        let at = (number - self.first) as usize;
+        let whole = self.chunks.range(..at / CHUNK_ENTRIES).map(|chunk| chunk.answer_bytes);
+        let pairs = self.chunks[at / CHUNK_ENTRIES].answers_up_to(at % CHUNK_ENTRIES).windows(2);
+        let times = pairs.map(|pair| usize::from(pair[0].at_ms() != pair[1].at_ms()));
+        let omitted: usize = times.map(|it| ANSWER_BYTES + it * TIME_BYTES).chain(whole).sum();
+        self.answer_bytes - omitted
     }
 
     fn free_spare(&mut self) {
