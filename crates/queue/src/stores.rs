@@ -108,10 +108,10 @@ impl Stores {
             earliest_ns: NEVER,
             resting_messages: 0,
             state_bytes: vec![0; stores.len()],
+            accounting: Accounting::new(stores.len()),
             stores,
             shared,
             spare_buffers: SpareBuffers::default(),
-            accounting: Accounting::default(),
             freed: 0,
             now: Now::default(),
             answering: (0, 0),
@@ -443,7 +443,7 @@ impl Stores {
         store.tell_time(self.now);
         self.spare_buffers.give_to(store);
         self.resting_messages -= store.messages();
-        self.states[place] = State::Active;
+        (self.states[place], self.accounting.settled[place]) = (State::Active, None);
         self.active.insert(self.active.partition_point(|other| *other < place), place);
         std::mem::replace(&mut self.deadlines_ns[place], NEVER)
     }

@@ -108,7 +108,7 @@ impl Store {
         let at_once = is_busy.then_some(self.uses.clock_ns);
         let scheduled = self.schedule.next_deadline(&self.segments);
         let shrinks_at = self.segments.shrinks_at();
-        let deadlines = [self.wheel.next_deadline(), scheduled, at_once, shrinks_at];
-        deadlines.into_iter().flatten().min()
+        let earlier = |a: Option<u64>, b| a.zip(b).map(|(a, b)| a.min(b)).or(a).or(b);
+        earlier(earlier(self.wheel.next_deadline(), scheduled), earlier(at_once, shrinks_at))
     }
 }

@@ -8,10 +8,10 @@
 //! The origin is 0 if the records are stored under the sequences of the messages. Otherwise the
 //! messages were scheduled, and it is one more than their position in the log of these.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use fnv::FnvHashMap;
 use ringway_protocol::bytes::Reader;
 use ringway_protocol::record::RECORD_HEADER_BYTES;
 use ringway_protocol::request::Put;
@@ -51,8 +51,8 @@ pub struct Payload<'a> {
 /// Finds the payloads in the changes of one partition.
 #[derive(Clone, Debug, Default)]
 pub struct Payloads {
-    /// The ids of the queues, by their slots.
-    queues: BTreeMap<u32, QueueId>,
+    /// The ids of the queues, by their slots. The server chooses those, so a simple hash is safe.
+    queues: FnvHashMap<u32, QueueId>,
 }
 
 impl Payloads {
@@ -63,7 +63,9 @@ impl Payloads {
 
     /// Returns the queues that the changes so far have left.
     pub fn queues(&self) -> Vec<QueueId> {
-        self.queues.values().copied().collect()
+        let mut queues = Vec::from_iter(self.queues.values().copied());
+        queues.sort_unstable_by_key(|queue| queue.slot());
+        queues
     }
 
     /// Calls `visit` for the payloads of the next changes. Returns how many payloads they end, now
@@ -149,7 +151,10 @@ impl Payloads {
     fn of<'a>(&mut self, change: &Change<'a>) -> Result<Option<Payload<'a>>, Rejection> {
         match *change {
             Change::Declared { queue, .. } => _ = self.queues.insert(queue.slot() as u32, queue),
-            Change::Deleted { queue } => _ = self.queues.remove(&queue),
+            Change::Deleted { queue } => {
+                self.queues.remove(&queue);
+                self.queues.shrink_to(4 * self.queues.len());
+            }
             Change::Stored { queue, .. } | Change::Held { queue, .. } => _ = self.id(queue)?,
             _ => {}
         }

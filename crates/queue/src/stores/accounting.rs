@@ -1,6 +1,6 @@
 //! Decides when the stores of a shard are counted and tidied.
 
-use super::Stores;
+use super::{State, Stores};
 use crate::accounts::TIDYINGS;
 use crate::limits::{COUNT_NS, COUNT_PAUSE_NS, COUNTED_PER_CALL_MAX, TIDY_NS, TIGHT_TIDY_NS};
 
@@ -15,6 +15,15 @@ pub(super) struct Accounting {
     /// When the last tidying began, unless none has to follow.
     tidied_ns: Option<u64>,
     idle_until_ns: u64,
+    /// The bytes of deduplication in each store that rests, and is counted and tidied. Such a store
+    /// is not visited, since a shard can have hundreds.
+    pub settled: Vec<Option<u64>>,
+}
+
+impl Accounting {
+    pub fn new(stores: usize) -> Self {
+        Self { settled: vec![None; stores], ..Self::default() }
+    }
 }
 
 /// Which resources are scarce.
@@ -49,7 +58,7 @@ impl Stores {
         let period_ns = if scarce.memory { TIGHT_TIDY_NS } else { TIDY_NS };
         let mut work = 0;
         for _ in 0..places {
-            let place = (self.accounting.place + 1) % places;
+            let place = Some(self.accounting.place + 1).filter(|it| *it < places).unwrap_or(0);
             self.accounting.place = place;
             work += self.keep_account(place, period_ns);
             if work >= COUNTED_PER_CALL_MAX && !scarce.disk {
@@ -62,7 +71,7 @@ impl Stores {
         }
         let tidies = self.accounting.tidied_ns.is_some_and(|ns| now_ns >= ns + period_ns);
         let is_idle = tidies && self.begin_tidying();
-        let is_behind = self.iter().any(|it| !it.is_counted() || it.books.tidied.is_some());
+        let is_behind = (0..places).any(|place| self.is_behind(place));
         let pause_ns =
             (COUNT_PAUSE_NS * work as u64).max(if is_behind || scarce.disk { 1 } else { COUNT_NS });
         self.accounting.is_behind = is_behind;
@@ -72,11 +81,29 @@ impl Stores {
 
     /// Returns the memory with which all queues detect repeated puts.
     pub fn dedup_bytes(&self) -> u64 {
-        self.iter().map(|store| store.catalog.counted.dedup_bytes).sum()
+        let all = self.accounting.settled.iter().enumerate();
+        all.map(|(place, known)| known.unwrap_or_else(|| self.dedup_bytes_at(place))).sum()
+    }
+
+    fn dedup_bytes_at(&self, place: usize) -> u64 {
+        self.stores[place].catalog.counted.dedup_bytes
+    }
+
+    /// Returns true if a store has to be counted or tidied.
+    fn is_behind(&self, place: usize) -> bool {
+        let (store, settled) = (&self.stores[place], self.accounting.settled[place]);
+        let has_work = || !store.is_counted() || store.books.tidied.is_some();
+        debug_assert!(settled.is_none_or(|it| it == self.dedup_bytes_at(place) && !has_work()));
+        settled.is_none() && has_work()
     }
 
     fn keep_account(&mut self, place: usize, period_ns: u64) -> usize {
-        if self.stores[place].is_counted() && self.stores[place].books.tidied.is_none() {
+        if !self.is_behind(place) {
+            if let (None, State::Resting { .. }) =
+                (self.accounting.settled[place], self.states[place])
+            {
+                self.accounting.settled[place] = Some(self.dedup_bytes_at(place));
+            }
             return 0;
         }
         let store = self.touch(place);
@@ -97,6 +124,7 @@ impl Stores {
     /// Returns true if no store needs that any more.
     fn begin_tidying(&mut self) -> bool {
         (self.accounting.tidied_ns, self.accounting.idle_until_ns) = (None, self.now.ns + COUNT_NS);
+        self.accounting.settled.fill(None);
         for books in self.stores.iter_mut().map(|it| &mut it.books).filter(|it| it.tidyings > 0) {
             books.tidyings -= 1;
             books.tidied.get_or_insert(0);
