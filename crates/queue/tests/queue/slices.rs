@@ -90,10 +90,10 @@ fn messages_with_keys_and_deduplication_ids() {
 #[test]
 fn ids_outside_of_their_windows_are_neither_written_nor_counted() {
     let config = StoreConfig::for_checkpoints(QueueOptions::default(), 1);
-    for (dedup_ms, dedup_messages_max) in [(3_600_000, 300), (150, 0)] {
+    for (dedup_ms, dedup_max) in [(3_600_000, 300), (150, 0)] {
         let mut load = Load::new();
         let usual = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
-        let options = QueueOptions { dedup_ms, dedup_messages_max, ..usual };
+        let options = QueueOptions { dedup_ms, dedup_max, ..usual };
         let queues = ["a", "b", "c", "d", "e", "f"].map(|name| load.stage.declare(name, options));
         // The puts end half way, and their ids then expire.
         for round in 0..40 {
