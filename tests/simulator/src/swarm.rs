@@ -168,8 +168,9 @@ impl Swarm {
         if self.is_cold() {
             self.habits.lingers = Rate::NEVER;
         }
-        // A waiting take pauses for a millisecond if its payload was evicted before it was written.
-        self.habits.waits &= self.cache_bytes.is_none_or(|bytes| bytes == PLENTY_BYTES);
+        // A waiting take pauses for a millisecond if its payload was evicted before it was written,
+        // or was appended to a segment that a start has left on the disk.
+        self.habits.waits &= !self.is_cold();
         self.habits.strays = Rate::NEVER;
         // Other paths move the ends of series, so neither run has any where these ends matter.
         let without = Vec::from_iter(Some(FastPath::TakeSeries).filter(|it| self.may_differ(*it)));
