@@ -304,7 +304,7 @@ impl Queue {
         let mut next = scratch.firsts;
         scratch.sequences.clear();
         stored.clear();
-        for (index, placement) in scratch.placements.iter().enumerate() {
+        for placement in &scratch.placements {
             let (sequence, outcome) = match *placement {
                 Placement::Priority(priority) => {
                     let sequence = next[priority];
@@ -320,13 +320,32 @@ impl Queue {
             scratch.sequences.push(sequence);
             stored.add(sequence, outcome);
             self.counters.duplicates += u64::from(outcome == PutOutcome::Duplicate);
-            if matches!(placement, Placement::Priority(_) | Placement::Job(_))
-                && !scratch.ids.is_empty()
-            {
-                scratch.ids.answer_one(index, &mut self.memory().window, sequence, now.ms());
-            }
         }
         stored.finish();
+        if !scratch.ids.is_empty() {
+            self.remember_each(scratch, now);
+        }
+    }
+
+    /// Remembers the ids of the new records by priority, as they are recorded. So a store that
+    /// follows has the same window, and the ids of a priority share their answer.
+    fn remember_each(&mut self, scratch: &mut Scratch, now: Now) {
+        let (window, Scratch { ids, placements, sequences, .. }) =
+            (&mut self.memory().window, scratch);
+        let new = placements.iter().enumerate().filter_map(|(index, placement)| match placement {
+            Placement::Priority(priority) => Some((*priority, index)),
+            Placement::Job(_) => Some((0, index)),
+            _ => None,
+        });
+        if !new.clone().is_sorted() {
+            ids.withdraw(window);
+        }
+        let used = new.clone().fold(0_u32, |bits, (priority, _)| bits | 1 << priority);
+        for priority in (0..LOGS).filter(|priority| used & 1 << priority != 0) {
+            for (_, index) in new.clone().filter(|it| it.0 == priority) {
+                ids.answer_one(index, window, sequences[index], now.ms());
+            }
+        }
     }
 
     /// Returns why a put cannot be stored while earlier puts are held: it is too large for the

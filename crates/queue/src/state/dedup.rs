@@ -184,6 +184,13 @@ impl Batch {
         self.is_noted
     }
 
+    /// Undoes [`Batch::note`], so that the ids can be answered in another order.
+    pub fn withdraw(&mut self, window: &mut Window) {
+        if std::mem::take(&mut self.is_noted) {
+            window.withdraw();
+        }
+    }
+
     /// Adds the answers for ids that [`Batch::note`] has added. The messages have consecutive
     /// sequences from `sequence` on.
     pub fn answer(&self, window: &mut Window, mut sequence: u64, now_ms: u64) {
@@ -194,7 +201,7 @@ impl Batch {
     }
 
     /// Adds the id of one new record, unless [`Batch::note`] has done so, and the answer for it.
-    /// Records must come in order.
+    /// Noted records must come in order.
     pub fn answer_one(&self, index: usize, window: &mut Window, sequence: u64, now_ms: u64) {
         if let Some(digest) = self.digest(index) {
             let is_new = self.is_noted || window.note(&[digest], now_ms);

@@ -88,9 +88,9 @@ fn messages_with_keys_and_deduplication_ids() {
 }
 
 #[test]
-fn ids_outside_of_their_windows_are_neither_written_nor_counted() {
+fn ids_of_mixed_priorities_are_counted_as_written_while_they_leave_their_windows() {
     let config = StoreConfig::for_checkpoints(QueueOptions::default(), 1);
-    for (dedup_ms, dedup_max) in [(3_600_000, 300), (150, 0)] {
+    for (dedup_ms, dedup_max) in [(3_600_000, 0), (3_600_000, 300), (150, 0)] {
         let mut load = Load::new();
         let usual = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
         let options = QueueOptions { dedup_ms, dedup_max, ..usual };
@@ -99,9 +99,12 @@ fn ids_outside_of_their_windows_are_neither_written_nor_counted() {
         for round in 0..40 {
             load.repeat(1, |stage, _, _| {
                 (0..10).for_each(|_| _ = stage.advance(1));
-                for (queue, id) in queues.iter().cycle().zip(0..if round < 20 { 600 } else { 0 }) {
-                    let id = format!("{round} {id}");
-                    stage.put_with(*queue, &[("", &[Attribute::DeduplicationId(id.as_bytes())])]);
+                let ids = Vec::from_iter((0..100).map(|id| (format!("{round} {id}"), id % 2)));
+                let all = Vec::from_iter(ids.iter().map(|(id, priority)| {
+                    [Attribute::Priority(*priority), Attribute::DeduplicationId(id.as_bytes())]
+                }));
+                for queue in queues.iter().filter(|_| round < 20) {
+                    stage.put_with(*queue, &Vec::from_iter(all.iter().map(|it| ("", &it[..]))));
                 }
             });
             let (blocks, mut state) = (&load.blocks, Vec::new());

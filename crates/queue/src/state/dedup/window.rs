@@ -279,8 +279,8 @@ impl Window {
         if self.note(&digests, now_ms) {
             self.answer(digests.len(), sequence, now_ms);
         } else {
-            // The log orders the ids of a put by their priorities, so one that was just outside of
-            // the other window can be inside of this one.
+            // Earlier versions kept the ids of a put in another order than the log, so one that was
+            // just outside of the other window can be inside of this one.
             self.withdraw();
         }
     }

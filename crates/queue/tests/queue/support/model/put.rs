@@ -149,6 +149,8 @@ impl Model {
         }
         let repeats = self.repeat(number, specs.len() as u64, producer).is_ok_and(|r| r.is_some());
         if remembers && !repeats {
+            // By priority, as the log has them.
+            ids.sort_by_key(|(_, sequence)| *sequence);
             self.remember(number, ids, producer, sequences);
         }
         Ok(runs)
