@@ -129,6 +129,8 @@ impl Store {
             && !queue.has_key_batches()
             // Such a take frees its key, or its place within a limit, for the next one.
             && !(take.acknowledged && (queue.keys.is_some() || queue.controls_takes()))
+            // An urgent message gets its key from a ready one only between two takes.
+            && (queue.keys.is_none() || queue.logs.urgent_first().next() == Some(0))
             && queue.logs.live_bytes() <= queue.logs.live() * u64::from(SERIES_RECORD_BYTES_MAX)
             && !self.has_suspects()
             && !self.leases.lack_room()
