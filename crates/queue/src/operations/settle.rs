@@ -388,16 +388,15 @@ impl Store {
 
     /// Like [`Store::end`], for messages that are acknowledged.
     pub(crate) fn finish(&mut self, holder: GroupSlot, piece: &Piece, claimed: bool) {
-        self.catalog.at_mut(holder.slot).settle(&mut self.segments, holder.group, piece, claimed);
-        self.record_done(holder, piece, true);
+        let queue = self.catalog.at_mut(holder.slot);
+        queue.end_and_record(&mut self.segments, holder.group, piece, claimed, Ending::Done);
     }
 
     /// Ends messages of a group that are neither leased nor ready, and records that. `claimed`
     /// tells whether they keep their keys busy.
     pub(crate) fn end(&mut self, holder: GroupSlot, piece: &Piece, claimed: bool, ending: Ending) {
         let queue = self.catalog.at_mut(holder.slot);
-        queue.end(&mut self.segments, holder.group, piece, claimed, ending);
-        self.record_done(holder, piece, ending.is_kept());
+        queue.end_and_record(&mut self.segments, holder.group, piece, claimed, ending);
     }
 
     /// Makes a lease end `lease_ms` milliseconds from now, or after the queue's default duration if

@@ -76,18 +76,6 @@ impl Store {
         recorded.levels.get(&(queue.slot() as u32)).is_none_or(|level| !level.is_memory())
     }
 
-    /// Records that messages are done for a group. If `kept`, the queue may keep them for later
-    /// groups.
-    pub(crate) fn record_done(
-        &mut self,
-        GroupSlot { slot: queue, group }: GroupSlot,
-        piece: &Piece,
-        kept: bool,
-    ) {
-        let (Piece { sequence, count, .. }, group) = (*piece, group as u16);
-        self.segments.changes.record(|| Change::Done { queue, group, sequence, count, kept });
-    }
-
     /// Returns true if changes were recorded since the last call of [`Store::append_changes`].
     #[inline]
     pub fn has_changes(&self) -> bool {

@@ -6,6 +6,7 @@ use ringway_jobs::words::State;
 use super::caller::Caller;
 use super::control::tracking;
 use super::queue::Queue;
+use crate::log::changes::Change;
 use crate::log::logs::priority_of;
 use crate::log::notices::Notice;
 use crate::log::piece::Piece;
@@ -90,9 +91,40 @@ impl Queue {
     }
 
     /// Ends messages for a group. `claimed` is true if they keep their keys busy, because they were
-    /// leased or returned.
+    /// leased or returned. The cause of their end must be recorded already.
     #[inline(always)]
     pub fn end(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        piece: &Piece,
+        claimed: bool,
+        ending: Ending,
+    ) {
+        self.end_untrimmed(segments, group, piece, claimed, ending);
+        self.trim_kept(segments);
+    }
+
+    /// Like [`Queue::end`], and records the end. That precedes the trimming, because a store that
+    /// follows can only drop messages that it knows to be done.
+    #[inline(always)]
+    pub fn end_and_record(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        piece: &Piece,
+        claimed: bool,
+        ending: Ending,
+    ) {
+        self.end_untrimmed(segments, group, piece, claimed, ending);
+        let Piece { sequence, count, .. } = *piece;
+        let (queue, group, kept) = (self.id.slot() as u32, group as u16, ending.is_kept());
+        segments.changes.record(|| Change::Done { queue, group, sequence, count, kept });
+        self.trim_kept(segments);
+    }
+
+    #[inline(always)]
+    fn end_untrimmed(
         &mut self,
         segments: &mut Segments,
         group: usize,
@@ -105,7 +137,6 @@ impl Queue {
         if !ending.is_kept() {
             self.logs.of_mut(piece.sequence).erase(segments, piece);
         }
-        self.trim_kept(segments);
     }
 
     /// Reports that messages are about to end for a group, or for all groups. A job has only its

@@ -108,7 +108,8 @@ impl QueuePlan {
             Feature::Producers => (self.numbered, options.dedup_ms) = (true, LONG_MS),
             Feature::Spread => self.spread(chance),
             Feature::Keep => {
-                options.keep_ms = chance.pick(&[short_ms, LONG_MS.into()]);
+                let limits = [(short_ms, 0), (LONG_MS.into(), 0), (0, 20)];
+                (options.keep_ms, options.keep_messages) = chance.pick(&limits);
                 self.changes.replayed = true;
             }
             Feature::Full => {

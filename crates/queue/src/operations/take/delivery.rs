@@ -12,6 +12,7 @@ use crate::log::changes::{Change, List};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 use crate::log::timers::Timer;
+use crate::state::ending::Ending;
 use crate::state::leases::{Consumer, Leases, Terms};
 use crate::state::queue::Queue;
 use crate::state::quota::Uses;
@@ -183,16 +184,12 @@ pub(crate) fn settle_at_once(
     wheel: &mut Wheel<Timer>,
     now: Now,
 ) {
-    let slot = queue.id.slot() as u32;
     for piece in pieces {
         queue.groups.at_mut(group).counters.acks += u64::from(piece.count);
         if segments[piece.segment].names_blobs() {
             Blobs::outlive(segments, piece, queue, wheel, now);
         }
-        queue.settle(segments, group, piece, true);
-        let (Piece { sequence, count, .. }, group) = (*piece, group as u16);
-        let change = Change::Done { queue: slot, group, sequence, count, kept: true };
-        segments.changes.record(|| change);
+        queue.end_and_record(segments, group, piece, true, Ending::Done);
     }
 }
 

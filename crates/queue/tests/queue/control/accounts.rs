@@ -88,3 +88,21 @@ fn a_burst_leaves_little_memory_even_if_a_message_stays() {
         shop.stage.store.check_memory(weigh);
     }
 }
+
+#[test]
+fn a_store_that_follows_drops_the_same_kept_messages() {
+    let mut shop = Shop::with("", QueueOptions { keep_messages: 5, ..QueueOptions::default() });
+    (0..2_000).for_each(|_| _ = shop.put(&"x".repeat(1_000), &[], 1).unwrap());
+    for _ in 0..1_000 {
+        let (lease, _) = shop.stage.take(shop.queue, 2);
+        (0..2).for_each(|index| _ = shop.ack(lease, index));
+    }
+    let follower = follower(&mut shop);
+    let [own, followed] = [&shop.stage.store, &follower].map(|store| {
+        let mut sequences = Vec::new();
+        store.visit_payloads(|run| sequences.extend((run.first..).take(run.count as usize)));
+        sequences
+    });
+    assert!(own.len() < 1_000);
+    assert_eq!(own, followed);
+}
