@@ -16,7 +16,7 @@ pub fn compare(seed: u64, options: Options) -> Result<Report, Failure> {
     let run = |swarm: &Swarm| {
         let (report, mut observed) = run_swarm(seed, options, swarm.clone())?;
         observed.retain(|it| match it {
-            Observed::Answer(..) => true,
+            Observed::Answer(..) | Observed::ColdSuspects => true,
             // A message counts as expired when a take has seen it, and paths look differently far.
             Observed::Groups(_) => !swarm.is_mortal(),
             Observed::FirstRead => swarm.depends_on_reads(),
@@ -33,8 +33,8 @@ pub fn compare(seed: u64, options: Options) -> Result<Report, Failure> {
         let (general, found) = run(&swarm)?;
         let at = expected.iter().zip(&found).take_while(|(one, other)| one == other).count();
         let mut sentences = Vec::new();
-        let has_read =
-            |all: &[Observed]| all.iter().take(at + 1).any(|it| *it == Observed::FirstRead);
+        let is_read = |it: &Observed| matches!(it, Observed::FirstRead | Observed::ColdSuspects);
+        let has_read = |all: &[Observed]| all.iter().take(at + 1).any(is_read);
         if expected.get(at) != found.get(at) && !has_read(&expected) && !has_read(&found) {
             sentences.push(format!("with fast paths: {:.2000}", format!("{:?}", expected.get(at))));
             sentences.push(format!("without them:    {:.2000}", format!("{:?}", found.get(at))));

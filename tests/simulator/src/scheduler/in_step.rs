@@ -2,6 +2,7 @@
 
 use ringway_checker::clients::ClientSide;
 use ringway_checker::{Answer, Moment};
+use ringway_protocol::reply::GROUP_COLUMNS;
 use ringway_shards::queue::wheel::TICK_NS;
 
 use super::{Scheduler, Sleep};
@@ -21,6 +22,8 @@ pub(crate) enum Observed {
     Groups(Vec<Vec<u64>>),
     /// The next results may come from payloads that were read from the disk.
     FirstRead,
+    /// Leases have also expired. Other messages pass a suspect whose record has to be read.
+    ColdSuspects,
 }
 
 impl Scheduler {
@@ -40,6 +43,11 @@ impl Scheduler {
                 has_read = true;
                 observed.push(Observed::FirstRead);
             }
+            let groups = self.shards.groups();
+            let expired = GROUP_COLUMNS[1..].iter().position(|it| *it == "expired_leases");
+            if has_read && groups.iter().any(|it| it[expired.expect("it is a column")] > 1) {
+                observed.push(Observed::ColdSuspects);
+            }
             let mut answers = self.checker.answers.take().unwrap_or_default();
             answers.sort_by_key(|(moment, _)| (moment.connection, moment.name));
             for (moment, mut answer) in answers {
@@ -49,7 +57,7 @@ impl Scheduler {
                 }
                 observed.push(Observed::Answer(moment, answer));
             }
-            observed.push(Observed::Groups(self.shards.groups()));
+            observed.push(Observed::Groups(groups));
         }
         self.sleep.fill(Sleep::Awake);
         observed
