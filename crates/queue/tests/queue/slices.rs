@@ -98,7 +98,7 @@ fn ids_of_mixed_priorities_are_counted_as_written_while_they_leave_their_windows
         // The puts end half way, and their ids then expire.
         for round in 0..40 {
             load.repeat(1, |stage, _, _| {
-                (0..10).for_each(|_| _ = stage.advance(1));
+                (0..10).for_each(|_| stage.advance(1));
                 let ids = Vec::from_iter((0..100).map(|id| (format!("{round} {id}"), id % 2)));
                 let all = Vec::from_iter(ids.iter().map(|(id, priority)| {
                     [Attribute::Priority(*priority), Attribute::DeduplicationId(id.as_bytes())]

@@ -95,7 +95,7 @@ fn a_store_that_follows_drops_the_same_kept_messages() {
     (0..2_000).for_each(|_| _ = shop.put(&"x".repeat(1_000), &[], 1).unwrap());
     for _ in 0..1_000 {
         let (lease, _) = shop.stage.take(shop.queue, 2);
-        (0..2).for_each(|index| _ = shop.ack(lease, index));
+        (0..2).for_each(|index| shop.ack(lease, index));
     }
     let follower = follower(&mut shop);
     let [own, followed] = [&shop.stage.store, &follower].map(|store| {
