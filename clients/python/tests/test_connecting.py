@@ -9,11 +9,12 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
-from server import free_port, serving, until
+from server import Proxy, free_port, serving, until
 from strangers import of_another_version, reads_lines, stranger
 
 import ringway
@@ -144,6 +145,20 @@ def test_wrong_version() -> None:
 def test_silence() -> None:
     with stranger(lambda _: b"") as address:
         check(address, ringway.NotRingway, "says nothing")
+
+
+def test_a_known_server_that_greets_late_is_no_stranger(tmp_path: Path) -> None:
+    with serving(tmp_path, "--shard-ports", "none") as address:
+        proxy = Proxy(address)
+        with ringway.connect(proxy.address) as client, closing(proxy):
+            jobs = client.declare("jobs")
+            jobs.put("job")
+            proxy.break_connections(drop_replies=True)
+            until(lambda: not any(it.link.greeting for it in client.carrier.engine.endpoints()))
+            with pytest.raises(ringway.Unreachable, match="has not greeted"):
+                client.ping(timeout=2)
+            threading.Timer(3, proxy.break_connections, [False]).start()
+            assert next(jobs.consume()).payload == b"job"
 
 
 def test_a_server_that_hangs_up() -> None:

@@ -20,7 +20,6 @@ from ringway.errors import (
     ConnectFailed,
     ConnectionLost,
     NoSuchHost,
-    NotRingway,
     RingwayError,
     TurnedAway,
     Unauthorized,
@@ -434,7 +433,7 @@ class Endpoint:
                 raise connection.cause
             if isinstance(error, ConnectionLost):
                 hint = "; with --client-ca it needs a valid client certificate" if tls else ""
-                error = NotRingway(f"it closes connections instead of greeting{hint}")
+                error = self.link.hung_up(hint)
             raise error
 
     async def _until_it_ends(self, connection: Connection) -> RingwayError:

@@ -70,6 +70,7 @@ class Abilities:
     cluster: Cluster | None = None
     lacks_control: bool = False
     hosts: tuple[str, ...] = ()
+    has_greeted: bool = False
 
 
 class Link:
@@ -137,6 +138,7 @@ class Link:
                     raise self._turned_away(one)
                 self.greeting = self._of_our_cluster(read_greeting(Fields(one.body)))
                 self.trouble, self.was_there = None, True
+                self._abilities.has_greeted = True
             else:
                 self._answered(one, now)
 
@@ -240,6 +242,8 @@ class Link:
 
     def why_not(self) -> RingwayError:
         """The reason why there is no connection, as a new error for each request."""
+        if self._greeted and self._abilities.has_greeted:
+            return Unreachable("the server accepts connections, but has not greeted in time")
         if self._greeted:
             return NotRingway("it accepts connections and says nothing, as Redis does for example")
         if self.trouble:
@@ -247,6 +251,12 @@ class Link:
         if self.unresolved:
             return Unreachable(f"the lookup of {self.unresolved} did not end within the deadline")
         return Unreachable("no connection within the deadline: the host does not answer")
+
+    def hung_up(self, hint: str) -> ConnectFailed:
+        """The error for a connection that has ended before the greeting. A server that ends
+        does that too, and so does a proxy without a server."""
+        kind = Unreachable if self._abilities.has_greeted else NotRingway
+        return kind(f"it closes connections instead of greeting{hint}")
 
     def pause(self) -> float:
         """Seconds before the next attempt to connect. They double each time, and vary at random."""
