@@ -3,6 +3,7 @@
 use ringway_gateway::{Gateway, GatewayConfig};
 use ringway_shards::machine::probe::raise_descriptor_limit;
 use ringway_shards::plane::{Plane, PlaneConfig};
+use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ fn plane() -> Plane {
     };
     let gateway = Some(Arc::new(Gateway::new(config)) as Arc<_>);
     // `h2load` opens all its connections before it sends a byte, which is slow on a busy host.
-    let config = PlaneConfig { greeting_ms: 300_000, ..PlaneConfig::default() };
+    let config =
+        PlaneConfig { greeting_ms: 300_000, heartbeat_ms: 300_000, ..PlaneConfig::default() };
     let config = PlaneConfig { shards: 2, gateway, auto_declare: true, ..config };
     Plane::start(config).expect("this host can run it")
 }
@@ -33,12 +35,10 @@ fn run(program: &str, arguments: &[&str]) -> String {
 }
 
 /// Puts so many messages of 100 B; each has to be answered with 200.
-fn put_with_h2load(plane: &Plane, requests: u32, options: &[&str]) {
-    let body =
-        std::env::temp_dir().join(format!("ringway-h2load-{}-{requests}", std::process::id()));
+fn put_with_h2load(address: SocketAddr, requests: u32, options: &[&str]) {
+    let body = std::env::temp_dir().join(format!("ringway-h2load-{address}"));
     std::fs::write(&body, [b'x'; 100]).expect("a file");
-    let (url, count) =
-        (format!("http://{}/v1/queues/jobs/messages", plane.address()), requests.to_string());
+    let (url, count) = (format!("http://{address}/v1/queues/jobs/messages"), requests.to_string());
     let body_option = format!("--data={}", body.display());
     let told = run("h2load", &[options, &["-n", &count, &body_option, &url]].concat());
     let _ = std::fs::remove_file(&body);
@@ -50,7 +50,7 @@ fn put_with_h2load(plane: &Plane, requests: u32, options: &[&str]) {
 #[ignore = "needs h2load"]
 #[test]
 fn a_thousand_streams_share_a_connection() {
-    put_with_h2load(&plane(), 20_000, &["-c", "1", "-m", "1000"]);
+    put_with_h2load(plane().address(), 20_000, &["-c", "1", "-m", "1000"]);
 }
 
 #[ignore = "needs h2load"]
@@ -59,7 +59,14 @@ fn ten_thousand_connections_are_served_at_once() {
     // Both sides may have as many files open as this process, and need some beside.
     let files = raise_descriptor_limit().expect("up to its own limit");
     let connections = u32::try_from(files).unwrap_or(u32::MAX).saturating_sub(500).min(10_000);
-    put_with_h2load(&plane(), connections, &["-m", "1", "-c", &connections.to_string()]);
+    // The kernel queues 4,096 connections for each port, and may reset further ones.
+    let (plane, each) = (plane(), connections.div_ceil(3));
+    let [first, second] = *plane.shard_addresses() else { panic!("each shard has a port") };
+    std::thread::scope(|scope| {
+        for address in [plane.address(), first, second] {
+            scope.spawn(move || put_with_h2load(address, each, &["-c", &each.to_string()]));
+        }
+    });
 }
 
 #[ignore = "needs curl"]

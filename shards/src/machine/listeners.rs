@@ -15,8 +15,8 @@ use std::time::Duration;
 const BINDS_MAX: u32 = 50;
 const BIND_PAUSE: Duration = Duration::from_millis(10);
 
-/// Connections that wait to be accepted; limited by `somaxconn`.
-const BACKLOG: i32 = 4096;
+/// Connections that wait to be accepted. The kernel lowers this to `net.core.somaxconn`.
+const BACKLOG: i32 = i32::MAX;
 
 /// A bound, listening socket.
 #[derive(Debug)]
