@@ -161,7 +161,7 @@ impl<W: World> Shard<W> {
     #[cold]
     fn reserve_for_checkpoint(&mut self) {
         let Self { config, loader, performer, reserve: (look_ns, own), .. } = self;
-        let queues = performer.stores.iter().map(|store| store.queues() as u64).sum::<u64>();
+        let queues = performer.stores.queues() as u64;
         *look_ns = performer.now.ns + RESERVE_LOOK_NS * (1 + queues / RESERVE_LOOK_QUEUES);
         // The copy is at most twice as large as the original.
         let is_near = config.budget.used() > config.budget.bytes() / 100 * SHED_GROWTH_PERCENT / 3;

@@ -139,8 +139,8 @@ changes! {
     /// restart of the server.
     30 Pushed { queue: u32, lease: LeaseId }
     /// A log continues at a later sequence, and the messages in between are gone. A queue with
-    /// the level `memory` reserves sequences in this way. Otherwise, this change and the next three
-    /// occur only in checkpoints.
+    /// the level `memory` reserves sequences in this way, and the put of a repeated job records
+    /// `Remembered`. Otherwise, this change and the next three occur only in checkpoints.
     31 Continued { queue: u32, sequence: u64 }
     /// Messages that a queue holds. They are appended to their log.
     32 Held { queue: u32, sequence: u64, count: u32, records: &'a [u8] }

@@ -298,9 +298,8 @@ impl Queue {
         }
     }
 
-    /// Writes to `stored` where each record went, and remembers the deduplication ids of the new
-    /// records.
-    fn answer_each(&mut self, scratch: &mut Scratch, stored: &mut Stored, now: Now) {
+    /// Writes to `stored` where each record went.
+    fn answer_each(&mut self, scratch: &mut Scratch, stored: &mut Stored) {
         let mut next = scratch.firsts;
         scratch.sequences.clear();
         stored.clear();
@@ -322,28 +321,31 @@ impl Queue {
             self.counters.duplicates += u64::from(outcome == PutOutcome::Duplicate);
         }
         stored.finish();
-        if !scratch.ids.is_empty() {
-            self.remember_each(scratch, now);
-        }
     }
 
     /// Remembers the ids of the new records by priority, as they are recorded. So a store that
-    /// follows has the same window, and the ids of a priority share their answer.
-    fn remember_each(&mut self, scratch: &mut Scratch, now: Now) {
+    /// follows has the same window, and the ids of a priority share their answer. The ids of
+    /// repeated jobs come last, and need their own change, because their records are not stored.
+    fn remember_each(&mut self, segments: &mut Segments, scratch: &mut Scratch, now: Now) {
+        let queue = self.id.slot() as u32;
         let (window, Scratch { ids, placements, sequences, .. }) =
             (&mut self.memory().window, scratch);
         let new = placements.iter().enumerate().filter_map(|(index, placement)| match placement {
             Placement::Priority(priority) => Some((*priority, index)),
-            Placement::Job(_) => Some((0, index)),
+            Placement::Job(_) => Some((LOGS, index)),
             _ => None,
         });
         if !new.clone().is_sorted() {
             ids.withdraw(window);
         }
         let used = new.clone().fold(0_u32, |bits, (priority, _)| bits | 1 << priority);
-        for priority in (0..LOGS).filter(|priority| used & 1 << priority != 0) {
+        for priority in (0..=LOGS).filter(|priority| used & 1 << priority != 0) {
             for (_, index) in new.clone().filter(|it| it.0 == priority) {
                 ids.answer_one(index, window, sequences[index], now.ms());
+                if let Some(digest) = ids.digest(index).filter(|_| priority == LOGS) {
+                    let (sequence, hashes) = (sequences[index], &digest.to_bytes());
+                    segments.changes.record(|| Change::Remembered { queue, sequence, hashes });
+                }
             }
         }
     }
@@ -605,7 +607,10 @@ impl Store {
                 scratch.ids.answer(&mut queue.memory().window, first, now.ms());
             }
         } else {
-            queue.answer_each(scratch, stored, now);
+            queue.answer_each(scratch, stored);
+            if !scratch.ids.is_empty() {
+                queue.remember_each(&mut self.segments, scratch, now);
+            }
         }
         if let Some(producer) = put.producer.filter(|_| queue.options.dedup_ms > 0) {
             scratch.answer.clear();

@@ -357,7 +357,7 @@ impl Store {
     #[inline]
     pub(crate) fn end_as_asked(&mut self, holder: GroupSlot, mut piece: Piece, end: End) {
         match end {
-            End::Acknowledged => self.finish(holder, &piece, true),
+            End::Acknowledged => self.end(holder, &piece, true, Ending::Done),
             End::Deleted(ending) => self.end(holder, &piece, true, ending),
             End::GivenBack(now) => self.come_back(holder, piece, None, 0, now),
             End::Lost(now) => {
@@ -384,12 +384,6 @@ impl Store {
                 self.make_ready(holder, piece, now);
             }
         }
-    }
-
-    /// Like [`Store::end`], for messages that are acknowledged.
-    pub(crate) fn finish(&mut self, holder: GroupSlot, piece: &Piece, claimed: bool) {
-        let queue = self.catalog.at_mut(holder.slot);
-        queue.end_and_record(&mut self.segments, holder.group, piece, claimed, Ending::Done);
     }
 
     /// Ends messages of a group that are neither leased nor ready, and records that. `claimed`

@@ -229,7 +229,7 @@ impl Store {
                     let id = self.catalog.at(queue).id;
                     self.callers.told.remove_all(id, holder.group, piece.sequence..piece.end());
                     match kept {
-                        true => self.finish(holder, &piece, false),
+                        true => self.end(holder, &piece, false, Ending::Done),
                         false => self.end(holder, &piece, false, Ending::Withdrawn),
                     }
                 }

@@ -5,6 +5,7 @@ use ringway_protocol::{LeaseId, Rejection};
 use crate::log::changes::UNFIT;
 use crate::log::changes::series::Counted;
 use crate::log::piece::Piece;
+use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::{Consumer, Terms};
 use crate::store::Store;
@@ -47,7 +48,7 @@ impl Store {
             let (holder, piece) = (lease.holder(), lease.first);
             if (lease.messages, lease.unsettled) != (piece.count, piece.count) {
                 let pieces = self.release_again(slot, 0, lease.messages);
-                pieces.iter().for_each(|piece| self.finish(holder, piece, false));
+                pieces.iter().for_each(|piece| self.end(holder, piece, false, Ending::Done));
                 continue;
             }
             let group = self.catalog.at_mut(holder.slot).groups.at_mut(holder.group);
@@ -56,10 +57,10 @@ impl Store {
             if !run.as_mut().is_some_and(|run| run.0 == holder && run.1.join(&piece))
                 && let Some((holder, piece)) = run.replace((holder, piece))
             {
-                self.finish(holder, &piece, false);
+                self.end(holder, &piece, false, Ending::Done);
             }
         }
-        run.into_iter().for_each(|(holder, piece)| self.finish(holder, &piece, false));
+        run.into_iter().for_each(|(holder, piece)| self.end(holder, &piece, false, Ending::Done));
         Ok(())
     }
 }

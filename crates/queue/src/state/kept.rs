@@ -1,5 +1,7 @@
 //! Limits the messages that a queue keeps after they are done.
 
+use ringway_protocol::QueueOptions;
+
 use super::queue::Queue;
 use crate::clock::Now;
 use crate::log::changes::Change;
@@ -12,7 +14,7 @@ use crate::log::segments::Segments;
 const LOOK_AGAIN_MS: u64 = 1_000;
 
 impl Queue {
-    /// Drops the oldest kept messages until the limits on their number and bytes are met.
+    /// Drops the oldest kept messages as far as the others reach a limit on number or bytes.
     #[inline]
     pub fn trim_kept(&mut self, segments: &mut Segments) {
         if self.logs.first.kept.is_some() && !segments.changes.follows {
@@ -22,14 +24,16 @@ impl Queue {
 
     #[cold]
     fn trim(&mut self, segments: &mut Segments) {
-        let over = |limit: u64, amount: u64| limit > 0 && amount > limit;
-        loop {
-            let Amount { messages, bytes } = self.logs.kept();
-            let options = &self.options;
-            if !over(options.keep_messages, messages) && !over(options.keep_bytes, bytes) {
-                return;
-            }
-            let Some((_, slot, priority)) = self.logs.oldest_done(segments, false) else { return };
+        let QueueOptions { keep_messages, keep_bytes, .. } = self.options;
+        let suffice = |messages, bytes| {
+            (1..=messages).contains(&keep_messages) || (1..=bytes).contains(&keep_bytes)
+        };
+        while let Amount { messages, bytes } = self.logs.kept()
+            && suffice(messages, bytes)
+            && let Some((_, slot, priority)) = self.logs.oldest_done(segments, false)
+            && let oldest = &segments[slot]
+            && suffice(messages - u64::from(oldest.kept), bytes - u64::from(oldest.kept_bytes))
+        {
             self.logs.at_mut(priority).give_up(segments, slot);
         }
     }

@@ -80,7 +80,7 @@ impl Store {
                     self.catalog.at_mut(slot).groups.at_mut(group).counters.expired += 1;
                     self.end(holder, &message, claimed, Ending::Withdrawn);
                 }
-                Ok(()) => self.finish(holder, &message, claimed),
+                Ok(()) => self.end(holder, &message, claimed, Ending::Done),
             }
             piece = rest;
         }

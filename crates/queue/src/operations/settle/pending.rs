@@ -205,7 +205,7 @@ impl Store {
                 let (one, _) = self.take_condemned(key).expect("it is pending");
                 match reason {
                     Reason::Expired => self.end(holder, &one, true, Ending::Withdrawn),
-                    _ => self.finish(holder, &one, true),
+                    _ => self.end(holder, &one, true, Ending::Done),
                 }
                 if self.catalog.at(slot).message(&self.segments, first).is_none() {
                     self.steps.withdrawn.remove(&(key.0, first));

@@ -106,3 +106,18 @@ fn a_store_that_follows_drops_the_same_kept_messages() {
     assert!(own.len() < 1_000);
     assert_eq!(own, followed);
 }
+
+#[test]
+fn no_fewer_messages_are_kept_than_the_limit_says() {
+    for (keep_messages, keep_bytes) in [(100, 0), (0, 105_000)] {
+        let options = QueueOptions { keep_messages, keep_bytes, ..QueueOptions::default() };
+        let mut shop = Shop::with("", options);
+        for count in [300].into_iter().chain([1; 2_000]) {
+            shop.put(&"x".repeat(1_000), &[], count).unwrap();
+            let (lease, _) = shop.stage.take(shop.queue, count);
+            shop.stage.ack(shop.queue, lease, &[(0, count)]);
+            let kept = shop.stage.figure(shop.queue, "kept_messages");
+            assert!((100..1_200).contains(&kept), "{kept}");
+        }
+    }
+}

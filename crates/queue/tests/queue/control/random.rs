@@ -130,9 +130,12 @@ impl Run {
                         shop.job(id).map(|it| (it.state, it.attempts, it.errors, it.result))
                     })
                 };
+                let repeated = Attribute::DeduplicationId(name(25, 4).as_bytes());
+                let is_put = pick(5, 2) == 0 && shop.put("p", &[id(job), repeated], 1).is_ok();
                 let before = jobs(shop);
                 shop.restart(pick(0, 2) == 0);
                 assert_eq!(before, jobs(shop));
+                assert!(!is_put || shop.put("p", &[repeated], 1) == Ok(0), "the id is forgotten");
             }
             26 if self.other.take().is_some() => {
                 shop.stage.store.delete_group(queue, "other").unwrap();
