@@ -266,7 +266,7 @@ impl Worker {
 
     fn write(&mut self, write: &Write) -> io::Result<()> {
         let log = &*write.file;
-        if write.at == Prepared::START {
+        if write.at == log.data.start() {
             self.appender.begin_file(log);
         }
         assert_eq!(write.at, self.appender.at(), "one worker does all writes to a file");

@@ -136,7 +136,7 @@ kinds! {
     Alter = 16, Queue, [Administer], true,
         [NoSuchQueue, Conflict, InvalidOption, Unsupported, ResourceExhausted];
     /// Make a lease last longer.
-    Extend = 17, Queue, [Take], true, [NoSuchQueue, InvalidOption, NoSuchLease];
+    Extend = 17, Queue, [Take], true, [NoSuchQueue, InvalidOption, ResourceExhausted, NoSuchLease];
     /// Have messages pushed as they come.
     Subscribe = 18, Queue, [Take], true,
         [NoSuchQueue, InvalidOption, TooManyWaits, ResourceExhausted, NoSuchGroup, NoSuchLease];

@@ -74,11 +74,12 @@ impl Appender {
         self.at
     }
 
-    /// Makes the gathered entries the first ones of a file.
+    /// Makes the gathered entries the first ones of this run in a file.
     pub fn begin_file(&mut self, file: &Prepared) {
         let header = file.data.stored.header.encode();
-        self.bytes.splice(self.start..self.first, header);
-        (self.first, self.at, self.early) = (self.start + header.len(), Prepared::START, 0);
+        let before = file.data.resumed().map_or(&header[..], |it| &it.block);
+        self.bytes.splice(self.start..self.first, before.iter().copied());
+        (self.first, self.at, self.early) = (self.start + before.len(), file.data.start(), 0);
     }
 
     /// Completes the entries so far, expecting that all before them will be durable when they are
@@ -95,7 +96,7 @@ impl Appender {
         seal_entries(&mut self.bytes[self.first + early..], file.seed, synced);
         let (at, end, before) =
             (self.at, self.at + self.gathered() as u64, self.first - self.start);
-        let padded = end.next_multiple_of(BLOCK_BYTES as u64).min(end.max(file.data.stored.bytes));
+        let padded = end.next_multiple_of(BLOCK_BYTES as u64).min(end.max(file.data.whole_bytes()));
         let (mut bytes, mut start) = (std::mem::take(&mut self.bytes), self.start);
         let used = bytes.len() - start;
         bytes.resize(bytes.len() + (padded - end) as usize, 0);

@@ -13,9 +13,10 @@ mod mending;
 mod presence;
 mod redundancy;
 mod sizes;
+mod starting;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, fence};
@@ -34,7 +35,6 @@ pub(super) use self::sizes::StateSizes;
 use super::StorageError;
 use super::abstracts::Abstracts;
 use super::checkpoint::{Checkpoint, offset_in};
-use super::entries::Entries;
 use super::extent::{DataFile, Extent};
 use super::files::{FileSizes, Fill, Need, Prepared, delete_in_steps};
 use super::folder::{CHECKPOINT_COPY, Folder, file_name, sync_folder, unfinished};
@@ -128,23 +128,13 @@ pub struct Archive {
     /// Whether a checkpoint is being written.
     is_checkpointing: AtomicBool,
     has_copies: AtomicBool,
+    resumes_always: AtomicBool,
     /// The memory budget of the process, and its number of shards.
     budget: OnceLock<(u64, usize)>,
     reported: Mutex<BTreeSet<(PathBuf, u64)>>,
     damages: AtomicU64,
     /// The damaged places that other hosts may have intact.
     unmended: Mutex<BTreeSet<(PathBuf, u64)>>,
-}
-
-impl Files {
-    /// Takes an unused file of the last run for a log. If they are too few for a start, a log that
-    /// has left none gets none: it was busy, and makes the best use of the larger reserve.
-    fn inherit(&mut self, owner: u16, need: Need) -> Option<(PathBuf, u64)> {
-        let others = if let Need::First { others } = need { others } else { 0 };
-        let own = self.inherited.iter().position(|(earlier, _)| *earlier == owner);
-        let at = own.or((self.inherited.len() > others).then_some(0))?;
-        Some(self.inherited.swap_remove(at).1)
-    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -207,6 +197,7 @@ impl Archive {
             sparse_bytes: AtomicU64::new(u64::MAX),
             is_checkpointing: AtomicBool::new(false),
             has_copies: AtomicBool::new(false),
+            resumes_always: AtomicBool::new(false),
             budget: OnceLock::new(),
             usage: Mutex::default(),
             partitions_in_use: AtomicUsize::new(0),
@@ -607,49 +598,6 @@ impl Archive {
         if self.retained_bytes() > 2 * self.sizes().log_bytes { Fill::Allocated } else { fill }
     }
 
-    /// Frees room for the first files of so many logs if the disk is nearly full.
-    fn make_room_to_start(&self, logs: u64) -> Result<(), StorageError> {
-        let (room, needed) = (self.measure(), logs * LOG_START_BYTES);
-        // The last run may have left large files.
-        self.set_may_free(true);
-        if room.free_bytes < 2 * (needed + room.margin_bytes(true)) {
-            self.trim_logs()?;
-        }
-        let inherited = lock(&self.files).inherited.len() as u64;
-        self.release_for_start(logs.saturating_sub(inherited));
-        Ok(())
-    }
-
-    /// Frees the end of each log file that an earlier run has not used, for a start on a full disk.
-    fn trim_logs(&self) -> Result<(), StorageError> {
-        for log in self.logs() {
-            let (file, path) = (log.open()?, &log.stored.path);
-            let mut entries = Entries::new(&file, log.stored.header.seed(), Prepared::START);
-            while entries.next_entry().is_some() {}
-            let trimmed = entries.error.take().map_or(Ok(()), Err);
-            let trimmed =
-                trimmed.and_then(|()| File::options().write(true).open(path)?.set_len(entries.at));
-            trimmed.map_err(StorageError::at(path))?;
-            log.set_length(entries.at);
-        }
-        Ok(())
-    }
-
-    /// Deletes a log file that an earlier run has prepared but not used. On a full disk it becomes
-    /// a log file of this run, since freed room may not be available to this user.
-    pub fn delete_unused(&self, log: &DataFile) -> Result<(), StorageError> {
-        let StoredFile { path, header, .. } = &log.stored;
-        lock(&self.files).all.remove(&header.name());
-        let kept = self.folder.path().join(unfinished(&format!("unused-{}", file_name(header))));
-        let is_kept = self.measure().free_bytes == 0 && log.length() >= LOG_START_BYTES;
-        // If the directory has no room for the new name, the other files get that of the old one.
-        if !is_kept || fs::rename(path, &kept).is_err() {
-            return fs::remove_file(path).map_err(StorageError::at(path));
-        }
-        lock(&self.files).inherited.push((header.owner, (kept, log.length())));
-        Ok(())
-    }
-
     /// Deletes some of the files that are not needed, or keeps them to use them again. Returns true
     /// if there were any.
     pub fn sweep(&self) -> Result<bool, StorageError> {
@@ -669,7 +617,7 @@ impl Archive {
         // `strong_count` is relaxed. This pairs with the drops of the other references, so that the
         // last changes to the files are visible.
         fence(Acquire);
-        for file in &free {
+        for file in free.iter().filter(|it| it.is_open() || !self.keeps_room_of(&it.stored)) {
             let (header, path) = (&file.stored.header, &file.stored.path);
             let length = file.length();
             let can_grow =

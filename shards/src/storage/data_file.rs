@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use rustix::fs::{Advice, fadvise};
 
@@ -34,6 +34,17 @@ pub struct DataFile {
     read: AtomicU64,
     usage: Mutex<Usage>,
     is_retired: AtomicBool,
+    resumed: OnceLock<Resumed>,
+}
+
+/// Where this run continues in a log file of an earlier one.
+#[derive(Debug)]
+pub(super) struct Resumed {
+    /// The end of the earlier entries, and the bytes of its block before it.
+    pub end: u64,
+    pub block: Vec<u8>,
+    /// The length up to which the file grows.
+    pub whole_bytes: u64,
 }
 
 /// How a log uses a file of this run. Its lock is never held during a system call.
@@ -65,7 +76,30 @@ impl DataFile {
             read: AtomicU64::new(0),
             usage: Mutex::default(),
             is_retired: AtomicBool::new(false),
+            resumed: OnceLock::new(),
         })
+    }
+
+    /// Makes a log file of an earlier run one of this run, which writes to it through `file`.
+    pub(super) fn resume(&self, file: &Arc<File>, resumed: Resumed) {
+        *self.open.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(file);
+        self.usage().claimed = resumed.end;
+        self.resumed.set(resumed).expect("a run resumes a file once");
+    }
+
+    pub(super) fn resumed(&self) -> Option<&Resumed> {
+        self.resumed.get()
+    }
+
+    /// Returns where the first entry of this run goes in a log file.
+    pub fn start(&self) -> u64 {
+        self.resumed().map_or(FILE_HEADER_BYTES as u64, |it| it.end)
+    }
+
+    /// Returns the length up to which a log file of this run grows.
+    #[inline]
+    pub fn whole_bytes(&self) -> u64 {
+        self.resumed.get().map_or(self.stored.bytes, |it| it.whole_bytes)
     }
 
     /// Opens the file for reading, unless it is open.

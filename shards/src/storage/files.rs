@@ -119,7 +119,7 @@ pub struct Preparing {
 /// The source of a shard's log files, and its first file.
 pub type OfShard = (ShardFiles, Prepared);
 
-/// Creates the first log file of each shard.
+/// Gives each shard its first log file.
 ///
 /// # Errors
 /// See [`StorageError`].
@@ -133,6 +133,14 @@ pub fn open_files(
         archive.delete_unused(&unused)?;
     }
     closed.iter().try_for_each(|log| log.sync())?;
+    // Another number of shards has divided the partitions differently.
+    let alike = closed.iter().rev().take_while(|it| usize::from(it.stored.header.shards) == shards);
+    let resume = |shard| {
+        let last = alike.clone().find(|log| usize::from(log.stored.header.owner) == shard);
+        last.map_or(Ok(None), |last| archive.resume(last))
+    };
+    let mut resumed = (0..shards).map(resume).collect::<Result<Vec<_>, _>>()?;
+    closed.retain(|log| log.resumed().is_none());
     archive.set_may_free(true);
     let shared = Arc::new(Shared { shards, closed: Mutex::new(closed), ..Shared::default() });
     let (asks, asked) = channel();
@@ -150,7 +158,9 @@ pub fn open_files(
     let mut of_shards = Vec::new();
     for (shard, prepared) in prepared.into_iter().enumerate() {
         let ask = (shard, Fill::Zeros);
-        let first = preparing.prepare(ask, Need::First { others: shards - 1 - shard });
+        let others = resumed[shard + 1..].iter().filter(|it| it.is_none()).count();
+        let create = || preparing.prepare(ask, Need::First { others });
+        let first = resumed[shard].take().map_or_else(create, Ok);
         let first = first.map_err(|error| match error {
             StorageError::Io { path, source } if error.is_full() && shard > 0 => {
                 let why = format!("{source}: free some room, or lower --shards");
@@ -195,11 +205,13 @@ impl Preparing {
     fn work(&mut self) -> bool {
         self.receive();
         let mut has_worked = self.archive.tend();
-        for _ in 0..self.unserved.len().div_ceil(CREATED_DIVISOR) {
+        let divisor = if self.archive.can_grow() { CREATED_DIVISOR } else { 1 };
+        for _ in 0..self.unserved.len().div_ceil(divisor) {
             let ask = self.unserved.pop_front().expect("they were counted");
             let Ok(prepared) = self.prepare(ask, Need::Later) else {
                 self.unserved.push_back(ask);
-                break;
+                // A log that waits may get the reserve, which this one has not got.
+                if self.archive.can_grow() { break } else { continue }
             };
             // A shard that has stopped needs no file.
             let _ = self.to_shards[ask.0].send(prepared);
@@ -326,7 +338,7 @@ impl Fill {
     }
 }
 
-/// A log file that is ready for its first entry.
+/// A log file that is ready for the first entry of this run.
 #[derive(Clone, Debug)]
 pub struct Prepared {
     /// The open file.
@@ -404,7 +416,7 @@ fn begin_again(spare: &Path, new: &Path, header: &FileHeader) -> io::Result<Opti
 
 /// Gives a file its own blocks if a copy shares them, so that later writes need no new room.
 /// Returns false if there is no room for that, or if the file has another name.
-fn make_own(file: &File) -> io::Result<bool> {
+pub(super) fn make_own(file: &File) -> io::Result<bool> {
     let metadata = file.metadata()?;
     let unshare = || fallocate(file, FallocateFlags::UNSHARE_RANGE, 0, metadata.len());
     // Most file systems refuse the request.
@@ -422,6 +434,14 @@ pub(super) fn delete_in_steps(path: &Path) -> io::Result<()> {
     let Some(file) = file.ok().filter(is_unused) else { return Ok(()) };
     let steps = file.metadata()?.len() / FREED_BYTES;
     (1..steps).rev().try_for_each(|step| file.set_len(step * FREED_BYTES))
+}
+
+/// Lets a file replace a shorter reserve in its directory. Returns false if the reserve is as long,
+/// or if a backup still reads the file.
+pub(super) fn keep_as_reserve(path: &Path, name: &str) -> bool {
+    let reserve = path.with_file_name(name);
+    let rename = |file: File| file.try_lock().is_ok() && fs::rename(path, &reserve).is_ok();
+    bytes_reserved_in(path) > bytes_reserved_in(&reserve) && File::open(path).is_ok_and(rename)
 }
 
 /// Returns the bytes that deleting a reserve would free.

@@ -2,12 +2,14 @@
 //! server out.
 
 use super::StorageError;
+use super::files::keep_as_reserve;
 use super::format::{
     ALL, BadHeader, FILE_HEADER_BYTES, FileHeader, FileKind, NEWEST_VERSION, VERSION,
 };
 use super::manifest::{MANIFEST, Manifest, missing_file};
 use super::private;
 use super::replicated::CLUSTER;
+use super::room::Room;
 use super::timeline::Timeline;
 use crate::machine::clock;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -30,6 +32,8 @@ const UNFINISHED: &str = ".new";
 pub(super) const RESERVE: &str = "reserve.new";
 /// The file whose room the logs can use then, also at a start.
 pub(super) const LOG_RESERVE: &str = "reserve-logs.new";
+/// The file for the checkpoint after that one, where freed room may not return.
+pub(super) const SECOND_RESERVE: &str = "reserve-second.new";
 
 /// The copy of the checkpoint, or parity in its place. Only a repair reads it.
 pub const CHECKPOINT_COPY: &str = "copy-of-checkpoint";
@@ -87,8 +91,12 @@ impl Folder {
         }
         let folder = Self::open_existing(path)?;
         for left in folder.names()?.into_iter().filter(|name| is_unfinished(name)) {
+            // It may have been a reserve, whose room a full disk would not give back.
+            let reserve = if left.starts_with("checkpoint") { RESERVE } else { LOG_RESERVE };
             let left = path.join(left);
-            fs::remove_file(&left).map_err(StorageError::at(&left))?;
+            if Room::of_volume(path).free_bytes > 0 || !keep_as_reserve(&left, reserve) {
+                fs::remove_file(&left).map_err(StorageError::at(&left))?;
+            }
         }
         Ok(folder)
     }
@@ -119,7 +127,8 @@ impl Folder {
         let settings = Self::read_settings(path)?;
         // An earlier version or a copying tool may have left the files readable.
         let is_ours = |name: &String| {
-            [SETTINGS, MANIFEST, CHECKPOINT_COPY, RESERVE, LOG_RESERVE].contains(&name.as_str())
+            [SETTINGS, MANIFEST, CHECKPOINT_COPY, RESERVE, LOG_RESERVE, SECOND_RESERVE]
+                .contains(&name.as_str())
                 || name.ends_with(SUFFIX)
                 || is_unfinished(name)
         };

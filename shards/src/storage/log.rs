@@ -103,7 +103,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// Continues after the last entry of each partition, in a new file.
+    /// Continues after the last entry of each partition.
     pub fn new(files: ShardFiles, file: Prepared, last: impl Iterator<Item = (u16, u64)>) -> Self {
         let sequence =
             |(partition, last)| Sequence { partition, last, written: last, durable: last };
@@ -111,7 +111,7 @@ impl Log {
         appender.begin_file(&file);
         Self {
             files,
-            synced: Prepared::START,
+            synced: appender.at(),
             syncs: 0,
             file,
             sequences: last.map(sequence).collect(),
@@ -252,14 +252,16 @@ impl Log {
         }
         let pause_ns = now_ns.saturating_sub(self.waits_since_ns).clamp(RETRY_NS.0, RETRY_NS.1);
         self.retry_ns = Some(now_ns.saturating_add(pause_ns));
-        let is_full = self.end() > self.file.data.stored.bytes;
+        let is_full = self.end() > self.file.data.whole_bytes();
         // Changes that are larger than a whole file are written to an empty file, which grows.
         if (is_full || is_retired) && self.appender.at() > Prepared::START {
             if self.unsynced_since_ns.is_some() {
                 // Sync this file completely before the next one begins.
                 return self.sync(disk);
             }
-            if !self.change_file(now_ns) && is_full && self.next.is_some() {
+            // If no file can grow, only a claim makes the archive hand over its reserve.
+            let waits = is_full && self.next.is_some() && self.archive().can_grow();
+            if !self.change_file(now_ns) && waits {
                 return;
             }
         }

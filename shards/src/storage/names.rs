@@ -8,9 +8,8 @@ use std::path::Path;
 
 use super::folder::{SUFFIX, unfinished};
 use super::private;
+use super::room::is_ext;
 
-/// The type of ext2, ext3 and ext4 in `statfs(2)`.
-const EXT_TYPE: u32 = 0xef53;
 /// Bytes of the directory for each file: three times its name, since hashes fill blocks unevenly.
 const FILE_BYTES: u64 = 120;
 /// The files beside logs, records and checkpoints, including unfinished ones.
@@ -23,10 +22,9 @@ const DIGITS: usize = 100;
 pub(super) fn reserve(folder: &Path, files: u64) {
     let wanted = FILE_BYTES * (files + OTHER_FILES);
     let has_less = |bytes| folder.metadata().is_ok_and(|it| it.len() < bytes);
-    let is_ext = || rustix::fs::statfs(folder).is_ok_and(|it| it.f_type as u32 == EXT_TYPE);
     // After a crash, a start deletes such names.
     let name = |number: usize| folder.join(unfinished(&format!("{number:0DIGITS$}{SUFFIX}")));
-    if has_less(wanted) && is_ext() && private::open_data(&name(0)).is_ok() {
+    if has_less(wanted) && is_ext(folder) && private::open_data(&name(0)).is_ok() {
         let link = |number| fs::hard_link(name(0), name(number)).is_ok();
         let links = (1..).take_while(|number| has_less(2 * wanted) && link(*number)).count();
         (0..=links).for_each(|number| _ = fs::remove_file(name(number)));

@@ -11,6 +11,8 @@ use crate::limits::{
 
 /// The types of tmpfs and of ramfs in `statfs(2)`.
 const MEMORY_TYPES: [u32; 2] = [0x0102_1994, 0x8584_58f6];
+/// The type of ext2, ext3 and ext4 in `statfs(2)`.
+const EXT_TYPE: u32 = 0xef53;
 /// A directory has room for half as many whole log files at least.
 const WHOLE_FILES: u64 = 48;
 /// Bytes of a whole log file on the smallest disks.
@@ -23,6 +25,11 @@ const BEHIND_DIVISOR: u64 = 16;
 /// host and of the control group, so the kernel would end the server before the disk is full.
 pub fn is_memory(folder: &Path) -> bool {
     rustix::fs::statfs(folder).is_ok_and(|it| MEMORY_TYPES.contains(&(it.f_type as u32)))
+}
+
+/// Returns true if a directory is on ext4, or on an earlier version of it.
+pub(super) fn is_ext(folder: &Path) -> bool {
+    rustix::fs::statfs(folder).is_ok_and(|it| it.f_type as u32 == EXT_TYPE)
 }
 
 /// Returns how many shards work well on the volume of a data directory, which need not exist yet:
@@ -69,7 +76,7 @@ impl Room {
     /// For file systems that report no size.
     pub const UNLIMITED: Self = Self { bytes: 1 << 60, free_bytes: 1 << 60 };
 
-    fn of_volume(path: &Path) -> Self {
+    pub fn of_volume(path: &Path) -> Self {
         let path = std::path::absolute(path).unwrap_or_default();
         let found = path.ancestors().find_map(|it| rustix::fs::statvfs(it).ok());
         found.filter(|it| it.f_blocks > 0).map_or(Self::UNLIMITED, |it| {

@@ -159,8 +159,10 @@ impl Archive {
         // The estimate of the gain can be too low, so a checkpoint is due in the end anyway.
         let paid = self.gain_bytes().saturating_add(since_ms * UNPAID_RATE_BYTES / 1_000);
         let pays = self.is_full() || paid >= checkpoint.bytes();
+        // The room may have been in use only for a moment, and nothing else would free these files.
+        let repeats = self.lacked_room_to_copy() && since_ms >= own_ms.max(IDLE_CHECKPOINT_MS);
         (since_ms >= pause_ms || self.is_stuck())
-            && (is_old || self.may_free() && pays && has_room_to_gain())
+            && (is_old || repeats || self.may_free() && pays && has_room_to_gain())
     }
 
     /// Returns true if a checkpoint is worth writing for another host, which has no room for
@@ -173,6 +175,7 @@ impl Archive {
     /// Returns how many bytes of payloads a checkpoint may copy.
     pub fn copied_bytes_max(&self) -> u64 {
         let whole = self.sizes().log_bytes;
-        if self.is_full() { whole / 4 } else { 2 * whole }
+        let room = if self.is_full() { self.own_room().free_bytes / 2 } else { u64::MAX };
+        room.clamp(whole / 4, 2 * whole)
     }
 }

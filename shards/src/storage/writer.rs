@@ -18,10 +18,11 @@ use super::abstracts::Abstracts;
 use super::archive::Archive;
 use super::checkpoint::{Checkpoint, Contents, read_run};
 use super::extent::{DataFile, Extent};
-use super::folder::{file_name, publish, unfinished};
+use super::files::keep_as_reserve;
+use super::folder::{RESERVE, file_name, publish, unfinished};
 use super::format::{
-    CONTENTS, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PLACES, StoredFile,
-    begin_entry, end_entry, seal_entries,
+    ALIGNMENT, CONTENTS, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind,
+    PLACES, StoredFile, begin_entry, end_entry, seal_entries,
 };
 use super::needed::Needed;
 use super::places::{self, Places};
@@ -32,6 +33,8 @@ use crate::queue::{Payload, Payloads, Replay, Store, StoreConfig, varint};
 
 /// Bytes at which a part with places, or a block of entries, is complete.
 const PART_BYTES: usize = 256 << 10;
+/// A file has room for its length, rounded up to a multiple of this.
+const SECTOR_BYTES: u64 = 512;
 /// A file counts for at least this fraction of a log file, so that many small ones are merged.
 const SMALL_FILE_DIVISOR: u64 = 64;
 
@@ -77,6 +80,8 @@ pub struct CheckpointWriter {
     partitions: Vec<Partition>,
     /// The file that gets payloads, and its length.
     records: Option<(NewFile, Arc<DataFile>, u64)>,
+    /// The bytes of the payloads that another host has sent.
+    received_bytes: u64,
 }
 
 impl CheckpointWriter {
@@ -99,6 +104,7 @@ impl CheckpointWriter {
             entry: Vec::new(),
             partitions: (0..partitions).map(|_| Partition::default()).collect(),
             records: None,
+            received_bytes: 0,
         })
     }
 
@@ -210,6 +216,7 @@ impl CheckpointWriter {
     /// Stores payloads of a partition that follow the earlier ones of their key.
     pub(super) fn add_payloads(&mut self, of: u16, new: Payload<'_>) -> Result<(), StorageError> {
         let (file, offset) = self.store(new.bytes)?;
+        self.received_bytes += new.bytes.len() as u64;
         self.partitions[usize::from(of)].places.add(new, (&file, offset));
         Ok(())
     }
@@ -230,7 +237,10 @@ impl CheckpointWriter {
             |file: &FileHeader| !before.is_continued_by(file) || is_idle && is_closed(file.number);
         let (sparse, mut has_more) = self.sparse_files(is_settled);
         let mut copies = Vec::new();
-        match self.copy(&sparse, &mut copies).and_then(|()| self.finish_records()) {
+        let outcome = self.copy(&sparse, &mut copies).and_then(|()| self.finish_records());
+        let lacks_room = outcome.as_ref().is_err_and(StorageError::is_full);
+        self.archive.note_copying(lacks_room || !self.archive.may_copy());
+        match outcome {
             Ok(()) => {
                 for (partition, (copied, copies)) in self.partitions.iter_mut().zip(copies) {
                     partition.places.replace(&copied, copies);
@@ -285,7 +295,14 @@ impl CheckpointWriter {
                 self.add(PLACES, &part)?;
             }
         }
+        if self.file.keeps_room {
+            self.pad().map_err(StorageError::at(&self.file.path))?;
+        }
         self.add(self.file.header.owner, &[])?;
+        if self.received_bytes > 0 {
+            let bytes = self.file.complete().map_err(StorageError::at(&self.file.path))?;
+            self.archive.admit_checkpoint(&contents, bytes, self.received_bytes)?;
+        }
         let published = self.file.finish(&self.archive).and_then(|stored| {
             let file = self.archive.register(DataFile::new(stored, None));
             Checkpoint::written(&file, (contents, all.clone()))
@@ -296,6 +313,17 @@ impl CheckpointWriter {
         self.archive.update_manifest();
         self.archive.copy_checkpoint(&checkpoint);
         Ok(checkpoint)
+    }
+
+    /// Fills the file with parts that have no places, so that a later checkpoint gets all its room.
+    fn pad(&mut self) -> io::Result<()> {
+        self.file.writer.flush()?;
+        let mut file = &self.file.writer.get_ref().file;
+        let end = file.stream_position()? + ENTRY_HEADER_BYTES as u64;
+        let room = file.metadata()?.len().next_multiple_of(SECTOR_BYTES).saturating_sub(end);
+        let padding = room.min(end / 4 + PART_BYTES as u64);
+        let parts = padding / (ENTRY_HEADER_BYTES + ALIGNMENT) as u64;
+        (0..parts).try_for_each(|_| self.write(PLACES, &[0]))
     }
 
     fn write(&mut self, partition: u16, changes: &[u8]) -> io::Result<()> {
@@ -535,6 +563,8 @@ struct NewFile {
     path: PathBuf,
     header: FileHeader,
     writer: BufWriter<Paced>,
+    /// Whether it is a checkpoint whose room would be lost if it were freed.
+    keeps_room: bool,
 }
 
 impl NewFile {
@@ -544,17 +574,23 @@ impl NewFile {
             archive.lend_reserve(&path);
         }
         let file = private::open_data(&path).map_err(StorageError::at(&path))?;
-        let mut new =
-            Self { path, header, writer: BufWriter::with_capacity(1 << 20, Paced::new(file)) };
+        let writer = BufWriter::with_capacity(1 << 20, Paced::new(file));
+        let keeps_room = header.kind == FileKind::Checkpoint && !archive.can_grow();
+        let mut new = Self { path, header, writer, keeps_room };
         new.writer.write_all(&header.encode()).map_err(StorageError::at(&new.path))?;
         Ok(new)
     }
 
-    /// Syncs the file, and gives it its name.
+    /// Syncs the file without its unused room, and returns its length.
+    fn complete(&mut self) -> io::Result<u64> {
+        self.writer.flush()?;
+        self.writer.get_ref().cut_off()?;
+        Ok(self.writer.get_ref().finish()?.metadata()?.len())
+    }
+
+    /// Completes the file, and gives it its name.
     fn finish(&mut self, archive: &Archive) -> Result<StoredFile, StorageError> {
-        let written = self.writer.flush().and_then(|()| self.writer.get_ref().cut_off());
-        let written = written.and_then(|()| self.writer.get_ref().finish()?.metadata());
-        let bytes = written.map_err(StorageError::at(&self.path))?.len();
+        let bytes = self.complete().map_err(StorageError::at(&self.path))?;
         let (folder, name) = (archive.folder().path(), file_name(&self.header));
         publish(folder, &name)?;
         Ok(StoredFile { path: folder.join(name), header: self.header, bytes })
@@ -571,7 +607,9 @@ impl NewFile {
 impl Drop for NewFile {
     fn drop(&mut self) {
         // A finished file was renamed, so this deletes only an unfinished one.
-        let _ = fs::remove_file(&self.path);
+        if !self.keeps_room || !keep_as_reserve(&self.path, RESERVE) {
+            let _ = fs::remove_file(&self.path);
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use ringway_client::{Code, Error, Level, Options, QueueOptions, TakeOptions};
 use tempfile::TempDir;
 
 use super::drain;
-use crate::command::{Finished, Server, without_settings};
+use crate::command::{Finished, Server, free_address, run, without_settings};
 use crate::waiting::{succeeds, within};
 
 /// Longer than a server takes to notice that its disk has room again.
@@ -104,7 +104,7 @@ impl Disk {
     }
 
     /// Blocks that this server frees refill those that ext4 reserves for root.
-    fn serve_as_user(&self, shards: &str) -> Server {
+    fn serve_as_user(&self, flags: &[&str]) -> Server {
         let program = self.folder.path().join("ringway");
         if !program.exists() {
             let mut prepare = self.command("rw", "sh");
@@ -115,15 +115,17 @@ impl Disk {
         let mut command = self.command("rw", "setpriv");
         command.args(["--reuid=2000100", "--regid=2000100", "--clear-groups"]).arg(&program);
         let [_, _, flag, data] = self.arguments();
-        Server::start_as(command, &["--shards", shards, "--spin=0s", &flag, &data])
+        Server::start_as(command, &[flags, &["--spin=0s", &flag, &data]].concat())
     }
 
     /// Fills the disk once the server has a reserve of so many bytes, and kills the server.
     fn fill_as_root(&self, server: Server, reserve_bytes: u64) {
         let inside = format!("/proc/{}/root{}", server.pid(), self.path().display());
-        let reserve = PathBuf::from(&inside).join("queues/reserve-logs.new");
+        let [reserve, second] =
+            ["logs", "second"].map(|it| PathBuf::from(format!("{inside}/queues/reserve-{it}.new")));
         within("the server keeps a reserve", PATIENCE, || {
             reserve.metadata().is_ok_and(|it| it.len() >= reserve_bytes)
+                && second.metadata().is_ok_and(|it| it.len() > 0)
         });
         let mut shell = Command::new("sh");
         let filled = shell.args(["-c", "cat /dev/zero >other"]).current_dir(inside).output();
@@ -203,7 +205,7 @@ fn files_are_freed_after_a_restart_on_a_disk_that_another_program_keeps_full() {
 fn an_ordinary_user_restarts_and_consumes_on_a_disk_that_root_has_filled() {
     for shards in ["1", "12"] {
         let disk = Disk::new("ext4", SMALL_BYTES);
-        let serve = || disk.serve_as_user(shards);
+        let serve = || disk.serve_as_user(&["--shards", shards]);
         let server = serve();
         let client = server.client();
         let queue = client.declare("jobs", None).expect("declared");
@@ -223,11 +225,38 @@ fn an_ordinary_user_restarts_and_consumes_on_a_disk_that_root_has_filled() {
 
 #[ignore = "needs mkfs, and root for loop devices"]
 #[test]
+fn an_ordinary_user_starts_again_and_again_on_a_disk_that_root_has_filled() {
+    let member = ["--shards=2", "--cluster-listen", &free_address()];
+    for flags in [&["--shards=1"][..], &["--shards=12"], &member] {
+        let disk = Disk::new("ext4", SMALL_BYTES / 3);
+        let server = disk.serve_as_user(flags);
+        if flags == member {
+            run(&["cluster", "init", "--address", &server.address]).well();
+        }
+        let client = server.client();
+        let queue = client.declare("jobs", None).expect("declared");
+        client.put(queue, &["a"; 2_500]).expect("there is room");
+        disk.fill_as_root(server, 1);
+        let one = TakeOptions { messages_max: 1, acknowledged: true, ..TakeOptions::default() };
+        // Together they write more than all log files and the reserve have.
+        for start in 0..12 {
+            let server = disk.serve_as_user(flags);
+            let client = server.client();
+            for sequence in 200 * start..200 * (start + 1) {
+                let taken = client.take(queue, &one).expect("the log has room");
+                assert!(taken.messages().map(|it| it.sequence).eq([sequence]), "{flags:?}");
+            }
+        }
+    }
+}
+
+#[ignore = "needs mkfs, and root for loop devices"]
+#[test]
 fn a_start_on_a_full_disk_has_room_for_the_names_of_its_files() {
     // The names of so many logs just fill the first block of a directory.
     for shards in [12, 13] {
         let disk = Disk::new("ext4", SMALL_BYTES / 4);
-        let server = disk.serve_as_user(&shards.to_string());
+        let server = disk.serve_as_user(&["--shards", &shards.to_string()]);
         let inside = format!("/proc/{}/root{}/queues", server.pid(), disk.path().display());
         within("each log has its next file", PATIENCE, || {
             let files = std::fs::read_dir(&inside).expect("it is mounted").flatten();
@@ -235,7 +264,7 @@ fn a_start_on_a_full_disk_has_room_for_the_names_of_its_files() {
                 >= 2 * shards
         });
         disk.fill_as_root(server, 1);
-        let server = disk.serve_as_user(&shards.to_string());
+        let server = disk.serve_as_user(&["--shards", &shards.to_string()]);
         assert!(matches!(server.client().open("jobs"), Err(Error::Refused { .. })));
     }
 }

@@ -8,6 +8,7 @@ use crate::limits::{REPEAT_TICKS, STALLED_TICKS, UNWRITTEN_BYTES_MAX};
 use bytes::Bytes;
 use raft::eraftpb::HardState;
 use ringway_shards::storage::StorageError;
+use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::files::{Fill, Need, Prepared};
 use ringway_shards::storage::format::{ENTRY_HEADER_BYTES, EntryHeader};
 use ringway_shards::storage::replicated::VOTE;
@@ -43,7 +44,7 @@ type Placed = (EntryHeader, u32, u32);
 pub struct Files {
     /// Oldest first. The last one is the current one.
     used: VecDeque<Used>,
-    /// Where the next write begins; `None` before the first one of this run, which gets a new file.
+    /// Where the next write begins; `None` if it is the first of this run, and gets a new file.
     at: Option<u64>,
     next: Next,
     /// The highest number of a file.
@@ -56,6 +57,8 @@ pub struct Files {
     fill: Fill,
     /// Whether the last attempt to create a file has failed.
     pub has_failed: bool,
+    /// Whether no file can grow. A write that has begun would wait although the next file has room.
+    pub are_fixed: bool,
     /// The entries of the next write, if one is needed, and their bytes.
     queued: Option<Vec<(EntryHeader, Bytes)>>,
     queued_bytes: usize,
@@ -67,6 +70,17 @@ pub struct Files {
 impl Files {
     pub fn new(used: VecDeque<Used>, number: u64, writes: u64) -> Self {
         Self { used, number, writes, ..Self::default() }
+    }
+
+    /// Continues in the last file if the disk has no room for a new one.
+    pub fn resume(&mut self, archive: &Archive) -> Result<(), StorageError> {
+        if let Some(last) = self.used.back_mut()
+            && let Some(file) = archive.resume(&last.file.data)?
+        {
+            (self.at, self.writes_before) = (Some(file.data.start()), self.writes);
+            last.file = Arc::new(file);
+        }
+        Ok(())
     }
 
     /// Adds an entry of a [kind](ringway_shards::storage::replicated) to the next write.
@@ -203,7 +217,8 @@ impl Files {
     /// fit no file make a new one longer.
     fn room_for(&mut self, bytes: u64) -> Option<u64> {
         if let (Some(at), Some(current)) = (self.at, self.used.back())
-            && at + bytes <= current.file.data.stored.bytes
+            && at + bytes <= current.file.data.whole_bytes()
+            && (!self.are_fixed || at + bytes <= current.file.data.length())
             && !self.leaves_early()
         {
             return Some(at);

@@ -39,7 +39,10 @@ impl Log {
             Some(Found { file, offset, .. }) => {
                 Err(damaged(&file.stored, offset, "committed entries are missing"))
             }
-            None => log.note_payloads(archive, log.state.commit).map(|()| log),
+            None => {
+                log.note_payloads(archive, log.state.commit)?;
+                log.files.resume(archive).map(|()| log)
+            }
         }
     }
 

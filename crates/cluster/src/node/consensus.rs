@@ -188,6 +188,9 @@ impl Node {
             let (to, dozes) = (message.to, self.tell_of_doze(message.msg_type));
             if message.msg_type == MessageType::MsgSnapshot {
                 self.begin_transfer(to);
+            } else if !message.entries.is_empty() && self.withholds_from(to) {
+                // The core then offers one append at a time.
+                self.core.report_unreachable(to);
             } else if message.msg_type == MessageType::MsgAppend && self.is_paced(to) {
                 self.pace.waiting.push_back(message);
             } else if let Some(mut message) = Raft::of(message) {

@@ -24,6 +24,8 @@ pub struct Peer {
     format: u32,
     pub stored_format: u32,
     pub report: Report,
+    /// The tick from which it gets another append, although it declines them.
+    pub offer_due: u64,
 }
 
 impl Node {

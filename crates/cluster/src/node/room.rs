@@ -6,6 +6,7 @@
 //! lack the messages that were consumed meanwhile.
 
 use super::Node;
+use crate::limits::REPEAT_TICKS;
 use raft::eraftpb::{Entry, Message};
 
 impl Node {
@@ -17,9 +18,7 @@ impl Node {
         if unwritten + bytes(&append.entries) <= archive.log_room_bytes(false) {
             return;
         }
-        let stores = |id| id != self.id() && self.is_reachable(id) && self.has_good_disk(id);
-        let votes = self.roster.voters().any(|voter| voter.id == self.id());
-        let is_needed = votes && !self.roster.has_majority(stores);
+        let is_needed = self.needs_disk_of(self.id());
         // A checkpoint that frees sparse files needs an entry too.
         let room = archive.log_room_bytes(is_needed || self.log().base() == log.last_index());
         let mut room = Some(room.saturating_sub(unwritten));
@@ -35,6 +34,28 @@ impl Node {
             self.config.archive.set_may_free(true);
             self.report_now();
         }
+    }
+
+    /// Returns true if no majority stores entries without this member.
+    fn needs_disk_of(&self, member: u64) -> bool {
+        let stores = |id| id != member && self.is_reachable(id) && self.has_good_disk(id);
+        self.roster.voters().any(|voter| voter.id == member) && !self.roster.has_majority(stores)
+    }
+
+    /// Returns true if an append is not sent, because the follower would decline it. It still gets
+    /// one each second, which shows when it has room again.
+    pub(super) fn withholds_from(&mut self, to: u64) -> bool {
+        let report = self.peers.get(&to).map(|peer| &peer.report);
+        let declines = report.is_some_and(|it| it.declines && self.copied_by(to) <= it.last_index);
+        if !declines || self.needs_disk_of(to) {
+            return false;
+        }
+        let due = &mut self.peers.entry(to).or_default().offer_due;
+        let is_early = self.now < *due;
+        if !is_early {
+            *due = self.now + REPEAT_TICKS;
+        }
+        is_early
     }
 
     /// Returns true if the next entry has not fitted.

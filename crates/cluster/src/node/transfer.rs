@@ -30,9 +30,11 @@ pub struct Transfers {
 struct Failure {
     last_index: u64,
     repeats: u32,
-    /// The tick of the next attempt.
-    due: u64,
+    /// The tick of the last one.
+    at: u64,
     is_full: bool,
+    /// Whether the disk has stayed full after the files of that attempt were freed.
+    stays_full: bool,
 }
 
 #[derive(Debug)]
@@ -96,7 +98,8 @@ impl Node {
     }
 
     fn send_piece(&mut self, to: u64, checkpoint: Arc<Checkpoint>, wanted: Piece) {
-        let bytes = self.config.piece_bytes;
+        // The first piece is only an offer, which a full follower gets many times.
+        let bytes = if wanted.offset == 0 { 1 } else { self.config.piece_bytes };
         let job = Job::Read { to, checkpoint: checkpoint.clone(), wanted: wanted.clone(), bytes };
         let is_paused = self.is_paced(to) && !self.pace.has_credit();
         self.output.jobs.extend((!is_paused).then_some(job));
@@ -129,10 +132,10 @@ impl Node {
 
     pub(super) fn receive_piece(&mut self, leader: u64, piece: Piece) {
         self.run_core();
+        let pauses = self.pauses_transfers();
         let (raft, Piece { leader_term, index, .. }) = (&self.core.raft, &piece);
         let (leader_term, index) = (*leader_term, *index);
         let is_busy = self.checkpoints.busy_since.is_some() || !self.log().files.is_synced();
-        let pauses = self.failure().is_some_and(|failure| self.now < failure.due);
         if (leader, leader_term) != (raft.leader_id, raft.term) || is_busy || pauses {
             return;
         }
@@ -169,12 +172,21 @@ impl Node {
     /// Gives a transfer up. The next one may be shorter: see [`Node::lacks_room_for_transfer`].
     pub(super) fn fail_transfer(&mut self, receiving: Receiving, error: &StorageError) {
         let repeats = self.failure().map_or(0, |it| (it.repeats + 1).min(TRANSFER_DOUBLINGS));
-        let (last_index, due) = (self.log().last(), self.now + (REPEAT_TICKS << repeats));
+        let (last_index, at, is_full) = (self.log().last(), self.now, error.is_full());
         self.transfers.failure =
-            Some(Failure { last_index, repeats, due, is_full: error.is_full() });
+            Some(Failure { last_index, repeats, at, is_full, stays_full: false });
         // A host that is joining knows no members to report to.
         self.send(receiving.leader, Body::Report(self.report()));
         self.end_transfer(receiving);
+    }
+
+    /// Returns true if it is too early for another attempt. New room on the disk ends the pause.
+    fn pauses_transfers(&mut self) -> bool {
+        let Some(mut failure) = self.failure() else { return false };
+        let (waited, is_full) = (self.now - failure.at, self.config.archive.is_full());
+        failure.stays_full |= is_full && waited >= 2 * REPEAT_TICKS;
+        self.transfers.failure = Some(failure);
+        waited < REPEAT_TICKS << failure.repeats && (is_full || !failure.stays_full)
     }
 
     /// Returns true if the leader's checkpoint has not fitted. The host then reports a full disk,

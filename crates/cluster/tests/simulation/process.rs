@@ -233,6 +233,9 @@ impl Replica {
         archive.limit_abstracts(chance.pick(&[usize::MAX, 0, SIZES.log_bytes as usize]));
         let granted =
             granted.get(&(config.group, archive.folder().id())).copied().unwrap_or_default();
+        if config.run.is_multiple_of(3) {
+            archive.resume_always();
+        }
         let node = Node::open(config).expect("what was stored is intact");
         let remembers = node.vote().0 > granted.0 || node.vote() == granted;
         assert!(remembers, "{} has forgotten its vote", node.config().address);

@@ -38,6 +38,12 @@ impl Budget {
         self.for_checkpoints() + self.copy_bytes
     }
 
+    /// Returns the pool with which sparse files can still be freed after a checkpoint of so many
+    /// bytes. The next one may count for a quarter more, and needs its copy and a log file.
+    pub fn to_continue_after(self, checkpoint_bytes: u64) -> u64 {
+        checkpoint_bytes / 4 * 5 + 2 * self.last_bytes + self.copy_bytes
+    }
+
     /// Returns the size of the logs' reserve.
     pub fn log_reserve(self) -> u64 {
         self.last_bytes + self.log_bytes

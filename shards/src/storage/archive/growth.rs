@@ -12,6 +12,7 @@
 //! No checkpoint can free a current file. If it holds much room, it is *retired*: the log continues
 //! in the next one early.
 
+mod fixed;
 mod reserves;
 
 use std::collections::BTreeMap;
@@ -65,7 +66,10 @@ pub(super) struct Growth {
     /// The sum of the states of all partitions up to which checkpoints fit.
     state_bytes_max: AtomicU64,
     lacks_checkpoint_room: AtomicBool,
+    may_lose_room: OnceLock<bool>,
+    can_grow: AtomicBool,
     may_copy: AtomicBool,
+    lacked_room_to_copy: AtomicBool,
     is_stuck: AtomicBool,
     /// Whether all logs are quiet, and the bytes in the current files of those that are.
     is_quiet: AtomicBool,
@@ -87,7 +91,10 @@ impl Default for Growth {
             log_room_bytes: [Room::UNLIMITED.bytes; 2].map(AtomicU64::new),
             state_bytes_max: AtomicU64::new(Room::UNLIMITED.bytes),
             lacks_checkpoint_room: AtomicBool::new(false),
+            may_lose_room: OnceLock::new(),
+            can_grow: AtomicBool::new(true),
             may_copy: AtomicBool::new(true),
+            lacked_room_to_copy: AtomicBool::new(false),
             is_stuck: AtomicBool::new(false),
             is_quiet: AtomicBool::new(true),
             quiet_bytes: AtomicU64::new(0),
@@ -101,6 +108,8 @@ impl Default for Growth {
 struct State {
     /// By their owners.
     logs: BTreeMap<u16, LogRoom>,
+    /// Whether this run has created a log file.
+    has_begun: bool,
     period: u64,
     /// Why a file could not grow, and the step of the last attempt.
     failure: Option<(String, u64)>,
@@ -108,8 +117,7 @@ struct State {
     has_quota: bool,
     /// The size of the reserve, while a checkpoint is written into it.
     lent_bytes: Option<u64>,
-    /// Whether freed room has not become available. ext4 first refills the blocks that it reserves
-    /// for root. No file is shortened then, and the reserve is handed over as a whole file.
+    /// Whether freed room does not become available: see [`fixed`].
     loses_freed_room: bool,
     /// Names a deleted file that a start needs.
     lost: Option<String>,
@@ -275,7 +283,7 @@ impl Archive {
         // The log must not wait for zeros, but short writes should reach them soon.
         let most = if log.fill() == Fill::Zeros { SLACK_BYTES } else { RESIZED_BYTES };
         let ample = claimed + self.ahead_bytes(log, busy(state)).min(most);
-        let ample = length_for(current, ample.min(current.stored.bytes)).max(needed);
+        let ample = length_for(current, ample.min(current.whole_bytes())).max(needed);
         let is_roomy = !self.is_full() && ample - current.length() <= self.log_room_bytes(false);
         if is_roomy && resize(log, current, ample, Fill::Allocated).is_ok() {
             return true;
@@ -338,11 +346,11 @@ impl Archive {
         let left = files.iter().rposition(|file| file.usage().claimed > 0).unwrap_or(0);
         for file in files.drain(..left) {
             let used = length_for(&file, file.usage().claimed);
-            if used < file.length() - file.length() / 8 {
+            if used < file.length() - file.length() / 8 && self.can_grow() {
                 // Otherwise the room is freed with the file.
                 let _ = resize(log, &file, used, Fill::Allocated);
             }
-            if file.is_retired() {
+            if file.is_retired() || !self.can_grow() {
                 self.set_may_free(true);
             }
         }
@@ -379,10 +387,10 @@ impl Archive {
                 // Another program could take the room that the consumers need.
                 (true, _) => continue,
             };
-            let beyond = log.goal.saturating_sub(current.stored.bytes).max(1);
+            let beyond = log.goal.saturating_sub(current.whole_bytes()).max(1);
             for (file, goal) in [(current, log.goal)].into_iter().chain(next.iter().zip([beyond])) {
                 let used = file.usage().claimed;
-                let wanted = length_for(file, goal.min(file.stored.bytes).max(used));
+                let wanted = length_for(file, goal.min(file.whole_bytes()).max(used));
                 let outcome = if wanted > file.length() && !is_full {
                     let fill = self.fill_for(log.fill());
                     let step = match fill {
@@ -469,7 +477,8 @@ impl Archive {
             let is_last_resort = need != Need::Later || self.is_overdue(missing_since);
             outcome = self.with_reserves(state, LOG_START_BYTES, is_last_resort, |_| create(None));
         }
-        if is_awaited
+        // A single log has no other one that could need the reserve more.
+        if (is_awaited || state.loses_freed_room && state.logs.len() == 1)
             && outcome.as_ref().is_err_and(StorageError::is_full)
             && let reserved @ LOG_START_BYTES.. =
                 self.reserved_in(LOG_RESERVE) / LOG_START_BYTES * LOG_START_BYTES
@@ -484,15 +493,25 @@ impl Archive {
         if let Ok(Prepared { file, data, .. }) = &outcome {
             self.register(data.clone());
             log.files.insert(data.stored.header.number, Arc::downgrade(file));
+            state.has_begun = true;
         }
         self.judge(state);
         self.growth.is_due.fetch_or(true, Relaxed);
         outcome
     }
 
+    /// Lets a file grow in which its log has resumed.
+    pub(super) fn let_grow(&self, Prepared { file, data, .. }: &Prepared) {
+        let (state, header) = (&mut *lock(&self.growth.state), &data.stored.header);
+        let log = state.logs.entry(header.owner).or_default();
+        log.files.insert(header.number, Arc::downgrade(file));
+        self.judge(state);
+        self.growth.is_due.fetch_or(true, Relaxed);
+    }
+
     /// Returns true if this run has created a log file.
     pub(super) fn has_begun(&self) -> bool {
-        lock(&self.growth.state).logs.values().any(|log| !log.files.is_empty())
+        lock(&self.growth.state).has_begun
     }
 }
 
@@ -504,7 +523,7 @@ fn busy(state: &State) -> usize {
 /// Returns the length that a file needs for entries up to `end`. A write and the growth of its file
 /// then never share a page.
 fn length_for(file: &DataFile, end: u64) -> u64 {
-    end.next_multiple_of(LOG_START_BYTES).min(end.max(file.stored.bytes))
+    end.next_multiple_of(LOG_START_BYTES).min(end.max(file.whole_bytes()))
 }
 
 /// Gives a file of a log another length, but never less than the log has claimed.

@@ -168,14 +168,10 @@ impl Run<'_> {
             let under_way = self.hosts.reshape(&mut self.chance)?;
             println!("{seconds:8.1} s  {name}: host {host}, while host {leader} leads{under_way}");
             *self.report.faults.entry(fault).or_default() += 1;
-            let mut before = self.hosts.received_bytes()?;
+            let before = self.hosts.received_bytes()?;
             faults::cause((fault, host), &mut self.hosts, &mut self.chance, || {
                 member::await_work(members)
             })?;
-            if fault == Fault::FullDisk {
-                // Until now it has declined entries, which the leader has offered repeatedly.
-                before[host] = self.hosts.received_bytes()?[host];
-            }
             reliefs.push(Relief::now(fault, members.iter().map(|member| member.number)));
             self.hosts.whole()?;
             // Before a group is lost, all groups move to three hosts.

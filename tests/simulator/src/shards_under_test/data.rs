@@ -102,6 +102,9 @@ impl Data {
         let sizes = FileSizes { log_bytes, checkpoint_bytes: LOGS_PER_CHECKPOINT * log_bytes };
         let (archive, progress) = (Archive::open(Arc::new(folder), sizes)?, Progress::default());
         archive.limit_bytes(disk_bytes);
+        if (self.seed ^ archive.next_log_number()).is_multiple_of(3) {
+            archive.resume_always();
+        }
         // Checkpoints are made from abstracts, from the log files, or from both in turn.
         archive.limit_abstracts(self.chance.pick(&[usize::MAX, usize::MAX, 0, log_bytes as usize]));
         let restored = shards.iter_mut().map(|shard| shard.restore(&archive, &progress));

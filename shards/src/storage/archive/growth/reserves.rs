@@ -4,6 +4,7 @@
 //! own reserve, and then into the room for copies. After that they wait for a checkpoint.
 
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,14 +15,15 @@ use crate::machine::heap;
 use crate::storage::StorageError;
 use crate::storage::archive::budget::Budget;
 use crate::storage::archive::{Archive, lock};
+use crate::storage::checkpoint::Contents;
 use crate::storage::files::{bytes_reserved_in, reserve_in};
-use crate::storage::folder::{CHECKPOINT_COPY, LOG_RESERVE, RESERVE};
+use crate::storage::folder::{CHECKPOINT_COPY, LOG_RESERVE, RESERVE, SECOND_RESERVE};
 use crate::storage::format::{FileKind, OUTLINED_VERSION};
 use crate::storage::replicated::CLUSTER;
 use crate::storage::room::Room;
 
 /// The unit in which file systems give room.
-const PAGE_BYTES: u64 = 4 << 10;
+pub(super) const PAGE_BYTES: u64 = 4 << 10;
 /// Attempts to enlarge a reserve, each by half as much. A file system needs room for its tables.
 const GROWTH_ATTEMPTS: u32 = 3;
 
@@ -92,6 +94,7 @@ impl Archive {
     pub(in crate::storage) fn measure(&self) -> Room {
         let copy = bytes_reserved_in(&self.folder.path().join(CHECKPOINT_COPY));
         let reserves = self.reserved_in(RESERVE) + self.reserved_in(LOG_RESERVE);
+        let reserves = reserves + self.second_reserve_bytes();
         let files = lock(&self.files);
         let spare: u64 = files.spare.iter().map(|(_, bytes)| bytes).sum();
         let (mut logs, mut records, mut checkpoints) = (spare, 0, copy);
@@ -149,7 +152,7 @@ impl Archive {
             self.delete_spare(0);
             room = self.measure();
         }
-        state.loses_freed_room &= room.free_bytes == 0;
+        self.note_loss(state, room);
         let (states, budget) = (self.volume.states.sum(), self.disk_budget(state.logs.len()));
         let held = state.lent_bytes.unwrap_or_else(|| self.reserved_in(RESERVE));
         // A quota does not show in the free bytes.
@@ -157,12 +160,15 @@ impl Archive {
         let free = if self.is_full() { free / u64::from(self.volume.groups) } else { free };
         let replaced = if state.lent_bytes.is_none() { self.replaced_bytes() } else { 0 };
         let pool = free + held + replaced + self.reserved_in(LOG_RESERVE);
-        // No checkpoint brings room back then, so consumers may use all that the logs have.
-        let least = if state.loses_freed_room { budget.log_bytes } else { 0 };
-        self.growth.state_bytes_max.store(states + budget.for_state(pool).max(least), Relaxed);
-        let (letters, answers) = (budget.for_letters(pool), budget.for_answers(pool));
+        let (for_state, letters, answers, urgent) = if state.loses_freed_room {
+            // New payloads would keep the log files from being used again.
+            (self.fixed_state_room(budget, [held, replaced]), 0, 0, budget.log_bytes)
+        } else {
+            (budget.for_state(pool), budget.for_letters(pool), budget.for_answers(pool), 0)
+        };
+        self.growth.state_bytes_max.store(states + for_state, Relaxed);
         self.growth.log_room_bytes[0].store(letters, Relaxed);
-        self.growth.log_room_bytes[1].store(budget.spare(pool).max(least), Relaxed);
+        self.growth.log_room_bytes[1].store(budget.spare(pool).max(urgent), Relaxed);
         let behind_bytes_max = room.behind_bytes_max(busy(state), self.budget());
         self.growth.behind_bytes_max.store(behind_bytes_max, Relaxed);
         for (most, left) in self.growth.moved_bytes_max.iter().zip([letters, answers]) {
@@ -249,7 +255,9 @@ impl Archive {
         if lacking > 0 && self.release(state, lacking, budget.last_bytes) {
             self.grow_reserve(RESERVE, needed, 0);
         }
-        for (name, wanted) in [(LOG_RESERVE, budget.log_reserve()), (RESERVE, budget.reserve())] {
+        let usual = [(LOG_RESERVE, budget.log_reserve()), (RESERVE, budget.reserve())];
+        let second = self.may_lose_room().then_some((SECOND_RESERVE, budget.next_bytes));
+        for (name, wanted) in usual.into_iter().chain(second) {
             let (reserved, room) = (self.reserved_in(name), self.room());
             let slack = if self.is_full() { PAGE_BYTES } else { wanted / 8 + PAGE_BYTES };
             if reserved + slack <= wanted {
@@ -288,10 +296,16 @@ impl Archive {
         if self.is_full() {
             let state = &mut *lock(&self.growth.state);
             self.keep_reserves(state);
-            let own = self.disk_budget(state.logs.len()).for_checkpoints();
+            let budget = self.disk_budget(state.logs.len());
+            let own = match self.lacked_room_to_copy() {
+                // The copies free more than they take before another checkpoint needs the rest.
+                true => budget.current_bytes.max(budget.next_bytes),
+                false => budget.for_checkpoints(),
+            };
             if self.reserved_in(RESERVE) > own {
                 // The copied payloads get another file.
                 self.set_reserve(RESERVE, own);
+                self.note_loss(state, self.measure());
             }
             state.lent_bytes = Some(self.reserved_in(RESERVE));
         }
@@ -327,12 +341,46 @@ impl Archive {
         self.growth.may_copy.load(Relaxed)
     }
 
+    /// Notes whether a checkpoint leaves sparse files because their payloads have found no room.
+    pub(in crate::storage) fn note_copying(&self, lacks_room: bool) {
+        let may_help = lacks_room && !lock(&self.growth.state).loses_freed_room;
+        self.growth.lacked_room_to_copy.store(may_help, Relaxed);
+    }
+
+    /// Returns true if the last one has, and another attempt may help.
+    pub(in crate::storage) fn lacked_room_to_copy(&self) -> bool {
+        self.growth.lacked_room_to_copy.load(Relaxed)
+    }
+
     /// Lends the reserve to the checkpoint of another host.
     pub fn borrow_reserve(self: &Arc<Self>) -> Loan {
         let state = &mut *lock(&self.growth.state);
         self.keep_reserves(state);
         state.lent_bytes = Some(self.reserved_in(RESERVE));
         Loan(self.clone())
+    }
+
+    /// Refuses a checkpoint of another host, which is written but has no name yet, if its payloads
+    /// have taken the last room. No file could ever be freed after it.
+    pub(in crate::storage) fn admit_checkpoint(
+        &self,
+        Contents { files: needed, logs_from, .. }: &Contents,
+        bytes: u64,
+        received_bytes: u64,
+    ) -> Result<(), StorageError> {
+        let _unchanged = lock(&self.growth.state);
+        let files = lock(&self.files);
+        let freed = files.all.iter().filter(|(name @ (kind, _, number), _)| {
+            needed.binary_search(name).is_err() && (*kind != FileKind::Log || number < logs_from)
+        });
+        let freed: u64 = freed.map(|(_, file)| file.share()).sum();
+        drop(files);
+        let reserves = self.reserved_in(RESERVE) + self.reserved_in(LOG_RESERVE);
+        let pool = self.measure().free_bytes + reserves + freed;
+        if received_bytes > freed && pool < self.disk_budget(1).to_continue_after(bytes) {
+            return Err(StorageError::at(self.folder.path())(ErrorKind::StorageFull.into()));
+        }
+        Ok(())
     }
 
     /// Like [`Archive::borrow_reserve`], for a checkpoint of the current size. All other room is
@@ -354,8 +402,10 @@ impl Archive {
     pub(in crate::storage) fn lend_reserve(&self, checkpoint: &Path) {
         let state = lock(&self.growth.state);
         if state.lent_bytes.is_some() {
+            let is_short = self.reserved_in(RESERVE) < self.second_reserve_bytes();
+            let name = if is_short { SECOND_RESERVE } else { RESERVE };
             // There may be none.
-            let _ = fs::rename(self.folder.path().join(RESERVE), checkpoint);
+            let _ = fs::rename(self.folder.path().join(name), checkpoint);
         }
     }
 
@@ -377,6 +427,7 @@ impl Archive {
         is_last_resort: bool,
         mut attempt: impl FnMut(&State) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
+        self.note_loss(state, self.measure());
         let whole = self.reserved_in(LOG_RESERVE);
         let half = (whole / 2).next_multiple_of(LOG_START_BYTES);
         loop {
@@ -407,6 +458,7 @@ impl Archive {
     /// Frees bytes of the logs' reserve for a checkpoint, but keeps so many. Returns false if there
     /// are none.
     fn release(&self, state: &mut State, bytes: u64, kept: u64) -> bool {
+        self.note_loss(state, self.measure());
         let reserved = self.reserved_in(LOG_RESERVE);
         let left = reserved.saturating_sub(bytes.max(LOG_START_BYTES)).max(kept);
         if state.loses_freed_room || left + PAGE_BYTES > reserved {
@@ -431,7 +483,7 @@ impl Archive {
     }
 
     /// Returns false if this fails. The next step tries again.
-    fn set_reserve(&self, name: &str, bytes: u64) -> bool {
+    pub(super) fn set_reserve(&self, name: &str, bytes: u64) -> bool {
         reserve_in(&self.folder.path().join(name), bytes.next_multiple_of(PAGE_BYTES)).is_ok()
     }
 
