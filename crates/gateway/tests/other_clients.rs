@@ -60,7 +60,7 @@ fn ten_thousand_connections_are_served_at_once() {
     let files = raise_descriptor_limit().expect("up to its own limit");
     let connections = u32::try_from(files).unwrap_or(u32::MAX).saturating_sub(500).min(10_000);
     // The kernel queues 4,096 connections for each port, and may reset further ones.
-    let (plane, each) = (plane(), connections.div_ceil(3));
+    let (plane, each) = (plane(), connections / 3);
     let [first, second] = *plane.shard_addresses() else { panic!("each shard has a port") };
     std::thread::scope(|scope| {
         for address in [plane.address(), first, second] {

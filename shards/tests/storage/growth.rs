@@ -3,8 +3,12 @@
 use std::path::Path;
 
 use ringway_shards::queue::stores::Stores;
+use ringway_shards::storage::format::ALL;
+use ringway_shards::storage::writer::CheckpointWriter;
 
-use super::stage::{TestPlane, fast_folder, name_in, names, put_in, restored};
+use super::stage::{
+    PARTITIONS, TestPlane, fast_folder, name_in, names, open_archive, put_in, restored,
+};
 use crate::requests::take;
 
 const WHOLE_BYTES: u64 = 64 << 20;
@@ -72,8 +76,21 @@ fn a_quiet_log_gives_its_room_back() {
 
 #[test]
 fn short_messages_do_not_keep_the_room_of_long_ones() {
+    check_sparse_files(0);
+}
+
+#[test]
+fn copies_that_have_found_no_room_are_tried_again() {
+    check_sparse_files(6);
+}
+
+fn check_sparse_files(failures: usize) {
     let folder = fast_folder();
     let mut plane = TestPlane::start_with(folder.path(), 1, 1, 1 << 20);
+    for number in 1..=failures {
+        let copy = folder.path().join(format!("records-{number:010}.ringway.new"));
+        std::os::unix::fs::symlink("/dev/full", copy).expect("the test's own folder");
+    }
     let now = plane.shards[0].now;
     for _ in 0..80 {
         store(&mut plane, |stores| {
@@ -85,6 +102,7 @@ fn short_messages_do_not_keep_the_room_of_long_ones() {
         });
     }
     pass_a_minute(&mut plane);
+    assert!(names(folder.path()).iter().all(|name| !folder.path().join(name).is_symlink()));
     assert!(plane.archive.bytes() < 5 << 19, "{:?}", plane.archive.usage());
     let state = plane.state();
     drop(plane);
@@ -109,4 +127,22 @@ fn the_size_of_the_next_checkpoint_is_known_before() {
     let written = plane.archive.checkpoint().bytes();
     let known = usage.next_checkpoint_bytes;
     assert!((written..written * 5 / 4 + (16 << 10)).contains(&known), "{written}, {usage:?}");
+}
+
+#[test]
+fn the_checkpoint_of_another_host_must_leave_room_for_the_next_one() {
+    let folder = fast_folder();
+    let mut other = TestPlane::start_with(folder.path(), 1, 1, WHOLE_BYTES);
+    let now = other.shards[0].now;
+    store(&mut other, |it| (0..20).for_each(|_| put_in(it, 0, &[7; 50_000], now)));
+    for (disk_bytes, fits) in [(1_100_000, false), (2_000_000, true)] {
+        let folder = fast_folder();
+        let archive = open_archive(folder.path(), WHOLE_BYTES).expect("an empty directory");
+        archive.limit_bytes(disk_bytes);
+        let mut writer = CheckpointWriter::create(&archive, (ALL, PARTITIONS), (1, 1)).unwrap();
+        let mut add = |part: &[u8]| writer.add_filled(0, part).map_err(std::io::Error::other);
+        other.shards[0].stores.at(0).write_state(&mut add).expect("the payloads fit");
+        let outcome = writer.finish(|_| 1, (1, Vec::new())).map(drop);
+        assert_eq!(outcome.map_err(|it| it.is_full()), if fits { Ok(()) } else { Err(true) });
+    }
 }

@@ -13,7 +13,7 @@ use ringway_protocol::{GroupId, Level, QueueOptions, Records};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::stage::{Fault, PARTITIONS, TestPlane, fast_folder, setting};
+use super::stage::{Fault, PARTITIONS, TestPlane, fast_folder, open_archive, setting};
 use crate::requests::take;
 use crate::support::{at, put, record_of};
 
@@ -116,7 +116,11 @@ impl Run {
         self.plane.shards[0].disk.cut_power(sector_bytes, || self.random.below(8) < eighths);
         drop(self.plane);
         self.starts += 1;
-        self.plane = TestPlane::start_with(self.folder.path(), 1, self.starts * 100, LOG_BYTES);
+        let archive = open_archive(self.folder.path(), LOG_BYTES).expect("a valid directory");
+        if self.starts.is_multiple_of(2) {
+            archive.resume_always();
+        }
+        self.plane = TestPlane::start_on(archive, 1, self.starts * 100);
         let state: State = std::array::from_fn(|queue| self.numbers_in(queue));
         let is_allowed = self.turns.iter().any(|(allowed, _)| *allowed == state);
         assert!(is_allowed, "{state:?} was restored instead of one of {:?}", self.turns);

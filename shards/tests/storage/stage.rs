@@ -204,6 +204,10 @@ impl TestPlane {
     /// Starts a plane whose log files have this size.
     pub fn start_with(path: &Path, shards: usize, start: u64, log_bytes: u64) -> Self {
         let archive = open_archive(path, log_bytes).expect("a valid directory");
+        Self::start_on(archive, shards, start)
+    }
+
+    pub fn start_on(archive: Arc<Archive>, shards: usize, start: u64) -> Self {
         let now = at(start * SECOND);
         let mut restored = Vec::new();
         for shard in 0..shards {

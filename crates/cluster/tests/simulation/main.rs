@@ -81,7 +81,8 @@ fn planted_bugs_are_found() {
     let bugs = [
         (Bug::VoteForgotten, "has forgotten its vote"),
         (Bug::ConfirmedBeforeSync, "is lost"),
-        (Bug::OldLeaderDelivers, "at the same time"),
+        // It is out of order, or two consumers have it.
+        (Bug::OldLeaderDelivers, "a key "),
     ];
     for (bug, verdict) in bugs {
         let mut failures =
