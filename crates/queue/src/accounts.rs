@@ -114,16 +114,23 @@ impl Store {
         while counted + books.reader.work / RUNS_PER_OBJECT < COUNTED_PER_CALL_MAX
             && let Some((slot, old)) = segments.tracker.next()
         {
+            let (slots, own) = (&segments.slots, &segments.slots[slot]);
+            let [previous, next] = [own.order.previous, own.order.next]
+                .map(|it| Some(it).filter(|it| *it != NIL && own.is_in_log()));
+            let continues = previous.is_some_and(|it| slots[it].leads_to(own));
+            let apart = next.filter(|it| !own.leads_to(&slots[*it]));
             let segment = &mut segments.slots[slot];
             let queue = segment.is_in_log().then(|| catalog.find(segment.queue)).flatten();
             let mut new = segment.share(queue.map(|queue| queue.id));
             if let Some(queue) = queue.filter(|queue| !queue.options.level.is_memory()) {
                 let is_plain =
                     !queue.has_attributes && !queue.has_headers && !queue.name.is_dead_letter();
-                segment.add_rows(&mut new, is_plain, segment_bytes()[0] as u32, &mut books.reader);
+                let small_bytes = segment_bytes()[0] as u32;
+                segment.add_rows(&mut new, (is_plain, continues), small_bytes, &mut books.reader);
             }
             (segment.is_changed, counted) = (false, counted + 1);
             rebook::<Segment>(catalog, &mut books.objects, old, new);
+            apart.into_iter().for_each(|next| segments.separate(next));
         }
         counted
     }

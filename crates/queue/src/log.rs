@@ -397,6 +397,7 @@ impl Log {
 
     /// Removes a segment from the order of the messages.
     pub(crate) fn unlink(&mut self, segments: &mut Segments, slot: u32) {
+        segments.separate(segments[slot].order.next);
         self.order.unlink(&mut segments.slots, slot, Segment::order);
         if slot == self.tail {
             self.tail = NIL;

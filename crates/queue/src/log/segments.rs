@@ -542,6 +542,13 @@ impl Segments {
             self.handles.end(handle);
         }
     }
+
+    /// Has a segment counted again if it has counted as a part of the one before it.
+    pub(crate) fn separate(&mut self, slot: u32) {
+        if slot != NIL && self.slots[slot].is_joined() {
+            self.tracker.note(&mut self.slots[slot].is_changed, slot);
+        }
+    }
 }
 
 impl Log {

@@ -31,6 +31,8 @@ pub(super) struct Rows {
     bytes: u32,
     /// The longest stub that several messages share. Both halves of a cut row have it.
     shared_stub_bytes: u32,
+    /// Whether the segment counts as a part of the one before it.
+    is_joined: bool,
 }
 
 /// Reads the records of segments.
@@ -60,12 +62,26 @@ impl Segment {
         Share { queue, tables, payload_bytes: payloads as u64, runs: [0; 2] }
     }
 
+    /// Returns true if its last run goes on in the next segment.
+    pub fn leads_to(&self, next: &Self) -> bool {
+        let has = |it: &Self, index| it.kept == 0 && it.done.next_of_use(index, index + 1).1 > 0;
+        self.live.min(next.live) > 0
+            && self.end() == next.first_sequence
+            && has(self, self.messages - 1)
+            && has(next, 0)
+    }
+
+    /// Returns true if its last share has relied on that.
+    pub fn is_joined(&self) -> bool {
+        self.rows.is_joined
+    }
+
     /// Adds its share in a checkpoint. The store that writes it has other segments, which may be
-    /// as small as `small_bytes` after each gap.
+    /// as small as `small_bytes` after each gap. `continues` is true if a run leads to this one.
     pub fn add_rows(
         &mut self,
         share: &mut Share,
-        is_plain: bool,
+        (is_plain, continues): (bool, bool),
         small_bytes: u32,
         reader: &mut RowReader,
     ) {
@@ -85,11 +101,28 @@ impl Segment {
             0
         };
         let [runs, live, kept] = self.done.runs(self.messages);
-        let (borders, start_bytes) = self.borders(runs, small_bytes);
-        let starts = runs + borders;
-        share.tables.checkpoint =
-            u64::from(self.rows.bytes + unread_bytes) + u64::from(starts) * u64::from(start_bytes);
-        share.runs = [live + borders, kept + u32::from(kept > 0)];
+        let (borders, border_bytes) = self.borders(runs, small_bytes);
+        self.rows.is_joined = continues && !self.stands_for_border(small_bytes);
+        let joined = u32::from(self.rows.is_joined);
+        let (starts, borders) = (runs - joined, borders - joined);
+        // The rows have the stubs of the runs that existed when they were read.
+        let gone = (self.rows.messages + self.messages - self.rows.until).saturating_sub(of_use);
+        let parts = [
+            (1, self.rows.bytes + unread_bytes),
+            (starts, RUN_BYTES + CUT_BYTES),
+            (runs.min(gone), self.rows.shared_stub_bytes),
+            (borders, border_bytes),
+        ];
+        share.tables.checkpoint = parts.iter().map(|it| u64::from(it.0) * u64::from(it.1)).sum();
+        share.runs = [live + borders - joined, kept + u32::from(kept > 0)];
+    }
+
+    /// While memory is short, segments end after a few messages, and a checkpoint joins them again.
+    /// Returns true for one of them in each half of `small_bytes`, and for all larger ones.
+    fn stands_for_border(&self, small_bytes: u32) -> bool {
+        let record_bytes = (self.bytes_of_use() / (self.live + self.kept)).max(1);
+        let period = 1 << (small_bytes / 2 / record_bytes).max(1).ilog2();
+        self.first_sequence.next_multiple_of(period) < self.end()
     }
 
     /// Returns how many borders of other segments can cut so many runs, and the bytes of each.
