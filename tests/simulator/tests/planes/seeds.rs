@@ -138,6 +138,14 @@ fn workflows_end_whatever_happens() {
     }
 }
 
+#[test]
+fn accounts_stay_close_with_tiny_segments_and_many_gaps() {
+    for (seed, data) in [(813_309, false), (814_204, true), (814_834, true)] {
+        let options = Options { data, workflows: !data, ..Options::default() };
+        run(seed, options).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
 /// It drains, reading and writing it stays cheap, and its room returns.
 #[test]
 fn a_backlog_of_any_shape_costs_little() {
