@@ -67,6 +67,8 @@ def forge(chance: Random, client: ringway.Client, http: HTTPConnection, secret: 
 def pass_on(chance: Random, boss: ringway.Client) -> int:
     """Treats messages as a trusted worker and an operator do. Returns how many there were."""
     boss.open("mail.dead").redrive()
+    if chance.random() < 0.2:
+        boss.open("mail").move(boss.open("order.flow"))
     messages = boss.open("mail").take(100)
     for message in messages:
         assert message.headers.get("ringway-owner", b"bob") == b"bob"

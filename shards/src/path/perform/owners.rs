@@ -5,7 +5,7 @@ use ringway_jobs::queues::SENT;
 use ringway_protocol::record::{self, CORRELATION, OWNER};
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, Kind, Permission, QueueId, Record, Records, Rejection, Tags};
-use ringway_workflows::Refused;
+use ringway_workflows::{Refused, names_step};
 
 use super::Performer;
 use crate::origin::UserId;
@@ -37,8 +37,10 @@ impl Performer {
         }
         self.may_refer(user, put)?;
         let tags = put.records.tags();
-        let names_user =
-            |it: Record<'_>| it.header(OWNER).is_some() || self.sent_by(user, &it).is_some();
+        // A move can bring the answer to a step from any queue into that of a workflow.
+        let names_user = |it: Record<'_>| {
+            it.header(OWNER).is_some() || names_step(&it) || self.sent_by(user, &it).is_some()
+        };
         let needs_owner = self.stores.get(put.queue).needs_owner(put.queue, tags)
             || tags.meets(Tags::HEADER) && put.records.iter().any(names_user);
         if needs_owner { self.with_owner(user, put) } else { Ok(None) }
