@@ -115,6 +115,7 @@ pub fn run(mut arguments: LoadArguments) -> Outcome {
     }
     documented(arguments.files.check_for(arguments.scenario.as_deref(), &scenario), as_json)?;
     let mut saved = Saved::new(scenario.about.clone());
+    documented(arguments.files.supersede(saved.clone()), as_json)?;
     match play(&arguments, &mut scenario, &mut saved) {
         Err(LoadError::Usage(why)) if saved.loads.is_empty() => {
             return documented(Err(wrong(why)), as_json);
@@ -122,7 +123,6 @@ pub fn run(mut arguments: LoadArguments) -> Outcome {
         played => saved.failures.extend(played.err().map(|error| error.to_string())),
     }
     (saved.runs, saved.warnings) = (vec![RUN_ID.clone()], scenario.warnings);
-    // Also after a failure, or the file of an earlier run would pass for this one.
     let written = arguments.files.write(&saved, &[]);
     written.and(show("load", saved, as_json))
 }

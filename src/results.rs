@@ -72,6 +72,15 @@ impl Files {
         Ok(())
     }
 
+    /// Replaces the files of an earlier run by a failure, so that they cannot pass for a run that
+    /// is killed.
+    pub fn supersede(&self, mut begun: Saved) -> Outcome {
+        let is_file = |path: &PathBuf| path.symlink_metadata().is_ok_and(|it| it.is_file());
+        let [save, html] = [&self.save, &self.html].map(|it| it.clone().filter(is_file));
+        begun.failures.push("the run has not ended".to_owned());
+        Self { save, html }.write(&begun, &[])
+    }
+
     /// Writes the files that were asked for. `history` has earlier benchmarks, the oldest first.
     pub fn write(&self, saved: &Saved, history: &[Saved]) -> Outcome {
         let file = self.save.iter().try_for_each(|path| write(path, Some(saved.to_json())));
@@ -122,8 +131,9 @@ fn add(ReportArguments { results, limits, files, .. }: &ReportArguments) -> Resu
     sum.failures.extend(sum.loads.is_empty().then(|| "no load proves the limits".to_owned()));
     // Each host has judged its errors by its own limit.
     let limits = Limits { errors: limits.errors.or(Some(u64::MAX)), ..limits };
-    for played in sum.loads.iter_mut().filter(|it| !it.is_too_much) {
-        let mut new = limits.violations(&played.report);
+    for played in &mut sum.loads {
+        let judge = if played.is_too_much { Limits::faults_of_growth } else { Limits::violations };
+        let mut new = judge(&limits, &played.report);
         new.retain(|it| !played.violations.contains(it));
         played.violations.extend(new);
     }

@@ -6,7 +6,9 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::iterator::Signals;
@@ -32,12 +34,20 @@ pub fn interrupted() -> io::Result<Arc<AtomicBool>> {
     Ok(asked)
 }
 
-/// Like [`interrupted`], but the end of the terminal raises the flag too.
+/// Like [`interrupted`], but the end of the terminal raises the flag too, and signals that arrive
+/// together count as one: `timeout` signals its child, and then the child's process group.
 pub fn interrupted_or_hung_up() -> io::Result<Arc<AtomicBool>> {
-    let asked = interrupted()?;
-    if !ignores_hangups() {
-        flag::register(SIGHUP, Arc::clone(&asked))?;
+    const TOGETHER: Duration = Duration::from_millis(200);
+    let (asked, is_later) = (deferred()?, Arc::new(AtomicBool::new(false)));
+    for signal in ENDING {
+        flag::register_conditional_shutdown(signal, 1, Arc::clone(&is_later))?;
     }
+    let mut signals = Signals::new(ENDING)?;
+    thread::Builder::new().spawn(move || {
+        signals.forever().next();
+        thread::sleep(TOGETHER);
+        is_later.store(true, Ordering::Relaxed);
+    })?;
     Ok(asked)
 }
 

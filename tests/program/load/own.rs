@@ -2,8 +2,13 @@
 
 use std::fs;
 
-use super::{fails, load, number, passes, serve};
+use ringway_protocol::Kind;
+use ringway_protocol::frame::REPLY;
+
+use super::proxy::{Action, only, proxy};
+use super::{begin, end, fails, load, number, passes, serve};
 use crate::command::run;
+use crate::waiting::until;
 
 #[test]
 fn an_existing_queue_gets_the_payloads_of_a_file_and_keeps_all_it_has() {
@@ -78,4 +83,26 @@ fn a_scenario_keeps_its_backlog_until_its_end() {
     let backlogs = [0, 1, 2, 3].map(|it| number(&report, &format!("loads/{it}/report/backlog")));
     assert_eq!(backlogs, [300, 600, 600, 0]);
     assert!(server.client().list("").expect("listed").is_empty());
+}
+
+#[test]
+fn loads_together_displace_no_message() {
+    let server = serve(1);
+    server.queue(&["declare", "ring", "--messages-max=700", "--when-full=drop-oldest"]).well();
+    let flags = "--queue=ring --rate=10 --warmup=0s --duration=60s";
+    let first = begin(&server.address, flags);
+    let (client, queue) = (server.client(), server.client().open("ring").expect("declared"));
+    until("it puts", || client.stat_queue(queue).expect("figures").get(0, "puts") > 0);
+    client.put(queue, &["of another load"; 200]).expect("there is room");
+    fails(end(first), "about to be full");
+    assert_eq!(client.stat_queue(queue).expect("figures").get(0, "dropped"), 0);
+}
+
+#[test]
+fn a_backlog_in_memory_proves_nothing_after_a_lost_connection() {
+    let server = serve(1);
+    server.queue(&["declare", "mail"]).well();
+    let address = proxy(&server.address, only(Kind::Put as u8 | REPLY, 3..4, |_, _| Action::Close));
+    let flags = "--queue=mail --rate=20 --connections=1 --warmup=0s --duration=1s";
+    fails(load(&address, &format!("{flags} --at-most=errors=99,backlog=99")), "backlog is unknown");
 }

@@ -200,3 +200,20 @@ fn a_crash_fails_a_ramp_and_each_report_keeps_the_finished_steps_with_their_warn
     }
     assert_eq!(text.code, Some(1));
 }
+
+#[test]
+fn no_signal_leaves_the_result_of_an_earlier_run() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let saved = folder.path().join("run.json").display().to_string();
+    // `timeout` sends its signal twice.
+    for (signals, shown) in [("KILL", "has not ended"), ("INT TERM", "a signal has ended")] {
+        let server = super::serve(1);
+        fs::write(&saved, "an earlier result").expect("written");
+        let mut load = begin_load(&server, &format!("--rate=100 --duration=1h --save={saved}"));
+        let line = format!("for it in {signals}; do kill -$it {}; done", load.id());
+        assert!(Command::new("sh").args(["-c", &line]).status().expect("a shell").success());
+        load.wait().expect("it ends");
+        let report = run(&["report", &saved]);
+        assert!((report.stdout + &report.stderr).contains(shown), "{signals}");
+    }
+}

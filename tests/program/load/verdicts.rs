@@ -165,6 +165,25 @@ fn every_kind_of_load_replaces_a_lost_connection() {
 }
 
 #[test]
+fn a_growing_rate_excuses_no_pause() {
+    let (server, file) = (serve(1), tempfile::NamedTempFile::new().expect("a temporary file"));
+    let step = "op = 'put'\nrate = 20\ngrow = 2\nduration = '1s'\nwarmup = '0s'\nconnections = 1";
+    std::fs::write(&file, format!("[all]\nat-most = {{ max = '2s' }}\n[[step]]\n{step}")).unwrap();
+    let rule = only(RECEIPT, 30..31, |_, _| Action::HoldUntil(after(4_000)));
+    let flags = format!("--scenario={}", file.path().display());
+    fails(load(&proxy(&server.address, rule), &flags), "is too long for a max");
+}
+
+#[test]
+fn late_work_of_the_warm_up_raises_no_rate() {
+    let server = serve(1);
+    let rule = only(RECEIPT, 0..1, |_, _| Action::HoldUntil(after(1_100)));
+    let flags = "--op=put --rate=100 --connections=1 --warmup=1s --duration=1s";
+    let report = load(&proxy(&server.address, rule), flags);
+    assert!(number(&report, "messages_per_second") <= 100, "{report}");
+}
+
+#[test]
 fn a_check_without_a_confirmed_put_is_not_good() {
     let server = Server::start(&["--shards=1", "--shard-ports=none"]);
     let ended = run(&["load", "--check", "--address", &server.address, "--duration=1ns"]);

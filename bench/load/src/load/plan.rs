@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use ringway_checker::chance::Chance;
 use ringway_client::{
-    Client, Code, Error, FigureTable, GroupFlags, Options, QueueId, Socket, Start,
+    Client, Code, Error, FigureTable, FullPolicy, GroupFlags, Options, QueueId, QueueOptions,
+    Socket, Start,
 };
 use ringway_protocol::GroupId;
 use ringway_protocol::greeting::Welcome;
@@ -69,6 +70,8 @@ pub struct Plan {
     pub first_figures: FigureTable,
     /// The run's queues.
     pub queues: Vec<RunQueue>,
+    /// Those of the user that drop their oldest messages when they are full.
+    dropping: Vec<(QueueId, QueueOptions)>,
     /// Says that another program may use them.
     pub warning: Option<String>,
     /// Most connections that use one queue.
@@ -132,6 +135,7 @@ impl Plan {
             client: None,
             first_figures: client.stat_plane().unwrap_or_default(),
             queues: Vec::new(),
+            dropping: Vec::new(),
             warning: None,
             connections_per_queue: 0,
             connections_of: vec![0; host.welcome.shards.len()],
@@ -143,7 +147,10 @@ impl Plan {
         for name in &settings.queue {
             let failed = |error| LoadError::client(format!("--queue {name}"), error);
             let queue = client.open(name).map_err(failed)?;
-            if could_displace(queue, &client, settings) == Some(true) {
+            let options = client.describe(queue).ok().map(|it| (queue, it.options));
+            plan.dropping.extend(options.filter(|it| it.1.full_policy == FullPolicy::DropOldest));
+            let seconds = (settings.warmup + settings.duration).as_secs_f64();
+            if plan.could_displace(&client, settings, seconds) {
                 return Err(LoadError::Usage(format!(
                     "--queue {name} drops its oldest messages, and this load could fill it: lower \
                      --rate or --duration, or raise its limits"
@@ -174,6 +181,18 @@ impl Plan {
             let it = self.ask(|client| client.stat_queue(queue.id)).ok()?;
             let ends = ["dead_lettered", "dropped", "expired", "purged"].map(|name| it.sum(name));
             Some((left + it.sum("messages"), gone + ends.iter().sum::<u64>()))
+        })
+    }
+
+    /// Returns true if so many seconds of a load could push a user's messages out of their queue,
+    /// should no worker take any.
+    pub fn could_displace(&self, client: &Client, load: &Settings, seconds: f64) -> bool {
+        let messages = load.rate.unwrap_or(0.0) * seconds + f64::from(load.batch);
+        self.dropping.iter().any(|(queue, options)| {
+            let Ok(figures) = client.stat_queue(*queue) else { return false };
+            let fills = |of, most: u64, more: f64| figures.get(0, of) as f64 + more > most as f64;
+            fills("messages", options.messages_max, messages)
+                || fills("live_bytes", options.bytes_max, messages * load.record_bytes() as f64)
         })
     }
 
@@ -327,17 +346,6 @@ impl Plan {
         }
         Ok(chosen)
     }
-}
-
-/// Returns true if the load could push a user's messages out of this queue, should no worker take
-/// any. `None` if the server does not say.
-fn could_displace(queue: QueueId, client: &Client, load: &Settings) -> Option<bool> {
-    let (options, figures) = (client.describe(queue).ok()?.options, client.stat_queue(queue).ok()?);
-    let messages = load.rate? * (load.warmup + load.duration).as_secs_f64() + f64::from(load.batch);
-    let fills = |column, most: u64, more: f64| figures.get(0, column) as f64 + more > most as f64;
-    let is_filled = fills("messages", options.messages_max, messages)
-        || fills("live_bytes", options.bytes_max, messages * load.record_bytes() as f64);
-    Some(is_filled && options.full_policy == ringway_client::FullPolicy::DropOldest)
 }
 
 /// The shards of the parts of a queue, which lie in neighbouring partitions.

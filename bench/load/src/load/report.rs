@@ -22,7 +22,7 @@ pub struct Report {
     pub seconds: f64,
     /// Operations done meanwhile, in messages.
     pub messages: u64,
-    /// Operations a second.
+    /// Operations a second, and at most the offered ones: late work of the warm-up is no gain.
     pub messages_per_second: f64,
     /// Payload bytes a second.
     pub bytes_per_second: f64,
@@ -261,7 +261,8 @@ impl Report {
     pub(super) fn derive(&mut self) {
         let over = |number: u64, whole: f64| if whole > 0.0 { number as f64 / whole } else { 0.0 };
         let (seconds, ns) = (self.seconds, self.seconds * 1e9);
-        self.messages_per_second = over(self.messages, seconds);
+        let most = self.offered_per_second.unwrap_or(f64::MAX);
+        self.messages_per_second = over(self.messages, seconds).min(most);
         self.bytes_per_second = self.messages_per_second * self.settings.mean_size();
         self.requests_per_second = over(self.requests, seconds);
         self.server_cpu_ns_per_message =

@@ -238,6 +238,12 @@ impl Coordinator<'_> {
         {
             self.abort("the server's disk is full: lower --queue-bytes");
         }
+        // Other loads and producers may fill the same queue.
+        let left = self.control.until_ns().saturating_sub(self.control.now()) as f64 / 1e9;
+        let is_filled = |client| self.plan.could_displace(client, self.settings, left);
+        if self.is_undisturbed() && self.plan.client.as_ref().is_some_and(is_filled) {
+            self.abort("the queue drops its oldest messages, and is about to be full");
+        }
         let may_be_empty = self.settings.ends_when_empty && messages == self.seen.messages;
         if may_be_empty && matches!(self.plan.backlog(), Some((0, _))) {
             self.report.backlog = Some(0);
@@ -339,7 +345,10 @@ impl Coordinator<'_> {
                 report.failed += balance.lost + balance.duplicate;
             }
         }
-        if !is_aborted && settings.has_backlog() {
+        let is_volatile = report.acknowledged.as_deref() == Some("memory");
+        if settings.has_backlog() && is_volatile && report.lost_connections > 0 {
+            report.warn("the backlog is in memory, so a restart may have emptied it".to_owned());
+        } else if !is_aborted && settings.has_backlog() {
             let now = plan.backlog();
             report.backlog = now.map(|it| it.0);
             report.discarded =

@@ -101,8 +101,14 @@ impl Limits {
         }
     }
 
-    /// Returns what went wrong that too high a rate does not excuse, in sentences.
-    pub fn faults(&self, report: &Report) -> Vec<String> {
+    /// Returns what went wrong that too high a rate does not excuse, in sentences. An overloaded
+    /// server still answers, so the limits on latency hold for a pause.
+    pub fn faults_of_growth(&self, report: &Report) -> Vec<String> {
+        let pause = (0..self.latency.len()).rev().find_map(|at| self.too_long_pause(report, at));
+        self.faults(report).into_iter().chain(pause).collect()
+    }
+
+    fn faults(&self, report: &Report) -> Vec<String> {
         let Report { lost, duplicate, failed, lost_connections, .. } = *report;
         let mut all = Vec::from_iter(
             report.aborted.iter().map(|it| format!("the run has ended early: {it}")),
@@ -134,8 +140,7 @@ impl Limits {
         if has_any && self.misses_rate(report) {
             all.push(format!("the rate was missed: {}", report.describe_rate()));
         }
-        // A single large batch can exceed the rate of a short run.
-        let rate = report.messages_per_second.min(report.offered_per_second.unwrap_or(f64::MAX));
+        let rate = report.messages_per_second;
         if let Some(least) = self.operations.filter(|least| rate < *least) {
             all.push(format!(
                 "{rate:.0} operations a second, and at least {least:.0} are required"
@@ -167,7 +172,7 @@ impl Limits {
 
     /// Judges one percentile by the slowest kind of request.
     fn too_slow(&self, report: &Report, at: usize) -> Option<String> {
-        let (most_ns, (name, share)) =
+        let (most_ns, (name, _)) =
             (u64::try_from(self.latency[at]?.as_nanos()).ok()?, Latency::NAMES[at]);
         let delay_ns = report.settings.work.delay.as_nanos() as u64;
         let kinds = report.latency_ns_by_kind.iter().filter_map(|(kind, it)| match kind.as_str() {
@@ -183,12 +188,16 @@ impl Limits {
             ));
         }
         // A closed loop sends nothing during a pause, so its percentiles leave the pause out.
+        self.too_long_pause(report, at).filter(|_| report.offered_per_second.is_none())
+    }
+
+    /// Judges one percentile by the share of the run in which no reply came.
+    fn too_long_pause(&self, report: &Report, at: usize) -> Option<String> {
+        let (most_ns, (name, share)) =
+            (u64::try_from(self.latency[at]?.as_nanos()).ok()?, Latency::NAMES[at]);
         let late = report.longest_pause_ns.saturating_sub(most_ns) as f64 / 1e9;
-        (report.offered_per_second.is_none() && late > (1.0 - share) * report.seconds).then(|| {
-            format!(
-                "a pause of {} is too long for a {name} of {most}",
-                time(report.longest_pause_ns)
-            )
-        })
+        let (pause, most) = (time(report.longest_pause_ns), time(most_ns));
+        (late > (1.0 - share) * report.seconds)
+            .then(|| format!("a pause of {pause} is too long for a {name} of {most}"))
     }
 }

@@ -95,7 +95,7 @@ impl<'a> Player<'a> {
                 let is_kept =
                     played.violations.is_empty() && !load.limits.misses_rate(&played.report);
                 if growths > 0 && !is_kept {
-                    let faults = load.limits.faults(&played.report);
+                    let faults = load.limits.faults_of_growth(&played.report);
                     let ends = played.violations.iter().filter(|it| !faults.contains(it));
                     played.report.warnings.extend(ends.map(|it| format!("the growth ends: {it}")));
                     (played.violations, played.is_too_much) = (faults, true);
