@@ -200,3 +200,23 @@ fn what_nobody_reads_is_not_acknowledged() {
     let figures = json(&server.queue(&["stat", "jobs", "--json"]).well());
     assert_eq!((&figures["acks"], &figures["ready"]), (&Value::from(0), &Value::from(1)));
 }
+
+#[test]
+fn a_purge_names_the_messages_for_later_and_can_drop_them() {
+    let server = Server::start(&["--shards=2", "--spin=0s"]);
+    server.queue(&["declare", "jobs", "--backoff=1h"]).well();
+    server.queue(&["put", "jobs", "later", "--delay=1h"]).well();
+    let client = server.client();
+    let jobs = client.open("jobs").expect("declared");
+    client.put(jobs, &["job"; 1_501]).expect("put");
+    let most = ringway_client::TakeOptions { messages_max: 1_500, ..Default::default() };
+    let taken = client.take(jobs, &most).expect("taken");
+    client.nack(&taken, &[taken.all()]).expect("returned");
+    let purged = server.queue(&["purge", "jobs"]);
+    assert!(purged.stderr.contains("1501 messages for later: --all"), "{purged:?}");
+    assert_eq!(
+        json(&server.queue(&["purge", "jobs", "--all", "--json"]).well())["messages"],
+        1_501
+    );
+    assert_eq!(client.stat_queue(jobs).expect("figures").get(0, "messages"), 0);
+}

@@ -152,9 +152,8 @@ verbs! {
     /// Let the puts and takes of a queue go on
     #[command(after_help = pause::EXAMPLES)]
     Resume(NameArguments) => pause::resume;
-    /// Drop every ready message
-    #[command(after_help = show::PURGE_EXAMPLES)]
-    Purge(NameArguments) => show::purge;
+    /// Drop every ready message, and with --all the delayed and scheduled ones too
+    Purge(show::PurgeArguments) => show::purge;
     /// Remove a queue and all its messages
     #[command(visible_alias = "delete", after_help = show::REMOVE_EXAMPLES)]
     Rm(NameArguments) => show::remove;

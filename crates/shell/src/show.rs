@@ -1,7 +1,7 @@
 //! `ringway queue ls`, `purge` and `rm`: what there is, and getting rid of it.
 
 use clap::Args;
-use ringway_client::Listed;
+use ringway_client::{BrowseOptions, Client, Error, GroupId, Listed, MessageState, QueueId};
 use ringway_command::failure::Outcome;
 use ringway_command::output::print_rows;
 use serde_json::{Value, json};
@@ -20,9 +20,13 @@ Examples:
 Quote patterns: the shell reads '*' and '>', too. In a pipe the columns have tabs between them and \
 no heading: queue, ready, leased.";
 
-pub const PURGE_EXAMPLES: &str = "\
+const PURGE_EXAMPLES: &str = "\
 Examples:
-  ringway queue purge jobs           leased messages stay with their leases";
+  ringway queue purge jobs           leased messages stay with their leases
+  ringway queue purge jobs --all     also those that wait for a retry or for their time";
+
+/// Messages that `purge --all` lists and removes at once.
+const PURGED_TOGETHER: usize = 1_024;
 
 pub const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -55,10 +59,47 @@ pub fn list(session: &mut Session, arguments: &ListArguments) -> Outcome {
     print_rows(&["queue", "ready", "leased"], 1, rows)
 }
 
-pub fn purge(session: &mut Session, arguments: &NameArguments) -> Outcome {
-    let queue = session.open(&arguments.name)?;
-    let removed = session.client.purge(queue).map_err(failure)?;
-    report_removed(session, &arguments.name, removed, "purged from")
+#[derive(Args)]
+#[command(after_help = PURGE_EXAMPLES)]
+pub struct PurgeArguments {
+    /// Name of the queue
+    name: String,
+    /// Also drop the messages that wait for a retry, and the scheduled ones
+    #[arg(long)]
+    all: bool,
+}
+
+pub fn purge(session: &mut Session, PurgeArguments { name, all }: &PurgeArguments) -> Outcome {
+    let queue = session.open(name)?;
+    let waiting = if *all { remove_waiting(&session.client, queue) } else { Ok(0) };
+    let removed = waiting.map_err(failure)? + session.client.purge(queue).map_err(failure)?;
+    report_removed(session, name, removed, "purged from")?;
+    // The purge has succeeded, also if this request fails.
+    let figures = session.client.stat_queue(queue).unwrap_or_default();
+    if let left @ 1.. = figures.sum("delayed") + figures.sum("scheduled") {
+        let remedy = if *all { "repeat the command" } else { "--all drops these too" };
+        ringway_command::remark!("{name} still has {} for later: {remedy}", counted(left));
+    }
+    Ok(())
+}
+
+/// Removes the delayed and scheduled messages of all groups, and returns their number.
+fn remove_waiting(client: &Client, queue: QueueId) -> Result<u64, Error> {
+    let delayed = client.groups(queue)?.into_iter().map(|it| (it.group, MessageState::Delayed));
+    let mut removed = 0;
+    for (group, state) in delayed.chain([(GroupId::DEFAULT, MessageState::Scheduled)]) {
+        let options = BrowseOptions { group, state, messages_max: PURGED_TOGETHER };
+        loop {
+            let found = client.browse(queue, &options)?;
+            let sequences = Vec::from_iter(found.iter().map(|it| it.standing.sequence));
+            let count = u64::from(client.remove(queue, &sequences)?.removed);
+            removed += count;
+            if count == 0 || found.len() < PURGED_TOGETHER {
+                break;
+            }
+        }
+    }
+    Ok(removed)
 }
 
 pub fn remove(session: &mut Session, arguments: &NameArguments) -> Outcome {
