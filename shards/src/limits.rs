@@ -214,6 +214,9 @@ pub const HANDOFF_BATCH_BYTES: usize = 256 << 10;
 pub const HANDOFF_BUFFER_BYTES_MAX: usize = 3 << 20;
 /// Handoff batches that a turn takes from one other shard.
 pub const HANDOFFS_PER_TURN_MAX: usize = HANDOFF_SLOTS;
+/// Unsent signals for a shard at which it gets no more withdrawals, which clients can send without
+/// limit. A client may withdraw each of its waits singly.
+pub const UNSENT_SIGNALS_MAX: usize = 4_096;
 
 /// Batches in flight between a lane and its shard, for each direction.
 pub const LANE_SLOTS: usize = 64;
@@ -302,7 +305,9 @@ pub(crate) const SHED_DEDUP_PERCENT: u64 = 70;
 /// disk. That has each id in the checkpoint, in its copy, and in the reserve for the next one.
 pub(crate) const DEDUP_BYTES_MIN: u64 = 1 << 20;
 pub(crate) const DEDUP_DISK_DIVISOR: u64 = 5;
-/// That concerns the queues whose deduplication has this fraction of the budget, or of that room.
+/// The smaller queues may then add this fraction to the deduplication of all queues.
+pub(crate) const DEDUP_MARGIN_DIVISOR: u64 = 8;
+/// A queue with less than this fraction of the budget, or of that room, is never refused for that.
 pub(crate) const LARGE_DEDUP_DIVISOR: u64 = 1_024;
 /// Bytes by which the process must have grown, so that an idle shard lets the allocator release.
 pub(crate) const RELEASED_BYTES_MIN: u64 = 1 << 20;

@@ -71,6 +71,11 @@ impl Store {
         Ok(held + (own.bytes + messages + leases).memory.saturating_sub(history as u64))
     }
 
+    /// Returns the number of unfinished messages in a queue.
+    pub fn messages_in(&self, id: QueueId) -> Result<u64, Rejection> {
+        Ok(self.catalog.get(id)?.logs.live())
+    }
+
     /// Returns the memory with which a queue detects repeated puts.
     pub fn dedup_bytes(&self, id: QueueId) -> Result<u64, Rejection> {
         Ok(self.catalog.get(id)?.account.own.dedup_bytes)

@@ -389,6 +389,18 @@ impl Workflow {
 
     /// If a message would end a step, returns the owner of its instance and the queue of the step.
     pub fn step_ended_by(&self, message: &Record<'_>) -> Option<(&str, Option<&str>)> {
+        let (owner, definition, step) = self.find_step_of(message)?;
+        Some((owner, definition.steps[step].work.queue()))
+    }
+
+    /// Returns true if a message would end a first step that other steps follow.
+    pub fn is_opened_by(&self, message: &Record<'_>) -> bool {
+        self.find_step_of(message).is_some_and(|(_, Definition { steps, .. }, step)| {
+            steps[step].after.is_empty() && steps.iter().any(|it| it.after.contains(&step))
+        })
+    }
+
+    fn find_step_of(&self, message: &Record<'_>) -> Option<(&str, &Definition, usize)> {
         let place = match Arrived::read(message) {
             Arrived::Nothing | Arrived::Start { .. } => return None,
             Arrived::Result(it, _) | Arrived::Failed(it, _) | Arrived::Ended(it, _) => it,
@@ -398,8 +410,7 @@ impl Workflow {
             None => self.packed.get(place.id).map(|row| (row.version, row.owner))?,
         };
         let definition = self.versions[&version].definition.as_ref()?;
-        let step = &definition.steps[definition.find(place.step)?];
-        Some((owner, step.work.queue()))
+        Some((owner, definition, definition.find(place.step)?))
     }
 
     /// Follows a step that has returned from the dead letters to the place in the payload of

@@ -4,9 +4,9 @@ use ringway_protocol::{Code, Rejection};
 
 use super::Shard;
 use crate::limits::{
-    DEDUP_BYTES_MIN, DEDUP_DISK_DIVISOR, LARGE_DEDUP_DIVISOR, MEMORY_LOOK_NS, QUIET_BYTES_MAX,
-    QUIET_NS, RELEASED_BYTES_MIN, RESERVE_LOOK_NS, RESERVE_LOOK_QUEUES, RETRIES_PERCENT,
-    SCARCE_PERCENT, SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
+    DEDUP_BYTES_MIN, DEDUP_DISK_DIVISOR, DEDUP_MARGIN_DIVISOR, LARGE_DEDUP_DIVISOR, MEMORY_LOOK_NS,
+    QUIET_BYTES_MAX, QUIET_NS, RELEASED_BYTES_MIN, RESERVE_LOOK_NS, RESERVE_LOOK_QUEUES,
+    RETRIES_PERCENT, SCARCE_PERCENT, SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
     UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
 };
 use crate::queue::RetryRoom;
@@ -25,6 +25,8 @@ const UNFINISHED: Rejection = Rejection::new(
 pub(super) struct Counted {
     /// Its part of the plane's memory for deduplication.
     dedup_bytes: u64,
+    /// While that memory is too large: up to which sum the smaller queues may still grow.
+    dedup_end_bytes: Option<u64>,
     /// The lowest memory of the process since the idle shard has released free memory.
     lowest_bytes: Option<u64>,
     /// When the shard last judged whether it is quiet, and its traffic until then.
@@ -97,8 +99,7 @@ impl<W: World> Shard<W> {
             config.budget.count_dedup(&mut counted.dedup_bytes, performer.stores.dedup_bytes());
         let lowest = counted.lowest_bytes.insert(counted.lowest_bytes.unwrap_or(used).min(used));
         let has_grown = used > *lowest + RELEASED_BYTES_MIN;
-        self.performer.dedup_bytes_max =
-            self.room_filled_by(dedup).map(|it| it / LARGE_DEDUP_DIVISOR);
+        self.performer.dedup_bytes_max = self.limit_dedup(dedup);
         if self.ends_quiet_period() || is_idle {
             self.release_buffers();
             self.performer.stores.shrink_cache();
@@ -107,6 +108,15 @@ impl<W: World> Shard<W> {
                 self.world.release_free_memory();
             }
         }
+    }
+
+    /// Returns the deduplication from which a queue is refused, if all queues have too much. A queue
+    /// may have as much as is left of a margin, so the largest ones stop first and the sum is bounded.
+    fn limit_dedup(&mut self, dedup_bytes: u64) -> Option<u64> {
+        let (room, end) = (self.room_filled_by(dedup_bytes), &mut self.counted.dedup_end_bytes);
+        let new = dedup_bytes + dedup_bytes / DEDUP_MARGIN_DIVISOR;
+        *end = room.map(|_| end.map_or(new, |end| end.min(new)));
+        Some((*end)?.saturating_sub(dedup_bytes).max(room? / LARGE_DEDUP_DIVISOR))
     }
 
     /// Returns the size of the memory or of the disk, if so much deduplication is filling it. Its

@@ -125,9 +125,12 @@ fn instances_that_fill_the_memory_can_finish() {
     let server = Server::start(&["--shards=1", "--spin=0s", "--memory=64MiB"]);
     let client = server.client();
     let flow = client.workflow("orders");
-    flow.define("[pay]\nqueue = 'payments'\n").expect("defined");
+    flow.define("[pay]\nqueue = 'payments'\n[ship]\nqueue = 'parcels'\nafter = ['pay']").unwrap();
     let started = (0..9_000).take_while(|id| flow.start(&id.to_string(), &[b'x'; 50_000]).is_ok());
     assert!((100..9_000).contains(&started.count()), "the memory limits them");
     let payments = client.open("payments").expect("it has the steps");
     (0..50).for_each(|_| finish_next(&client, payments, &Outcome::Done(b"paid")));
+    until("the next step has its queue", || client.open("parcels").is_ok());
+    let parcels = client.open("parcels").expect("it has the steps");
+    (0..5).for_each(|_| finish_next(&client, parcels, &Outcome::Done(b"sent")));
 }

@@ -292,6 +292,45 @@ fn a_disk_that_fills_up_with_ids_stops_only_their_queue() {
     });
     let other = client.declare("other", None).expect("declared");
     within("other queues work", PATIENCE, || put(&client, other));
+    let small = client.declare("small", Some(options)).expect("declared");
+    for id in 0..200 {
+        let message = NewMessage::new("").deduplication_id(format!("order-{id}"));
+        let mut batch = Batch::default();
+        batch.add(&message).expect("it fits");
+        client.put_batch(small, &batch).expect("it has hardly any ids");
+    }
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_with_instances_lets_them_end() {
+    let data = Data::new();
+    let server = Server::start_as(on_volume(&data, "size=16m"), &["--shards=2", "--spin=0s"]);
+    let client = server.client();
+    let order = client.workflow("order");
+    order.define("[a]\nqueue = 'a'\n[b]\nqueue = 'b'\nafter = ['a']\ninput = 'a'").unwrap();
+    let started = (0..).take_while(|id| order.start(&id.to_string(), &[b'x'; 8_000]).is_ok());
+    let (mut left, mut held) = (started.count(), [None, None]);
+    assert!(left > 100, "{left}");
+    // Returns false if a worker has no step, or has to repeat its result.
+    let mut work = |step: usize| {
+        let Ok(queue) = client.open(["a", "b"][step]) else { return false };
+        let one = TakeOptions { messages_max: 1, lease: 9 * PATIENCE, ..Default::default() };
+        let taken = held[step].take().unwrap_or_else(|| client.take(queue, &one).expect("taken"));
+        let finish = || client.finish(&taken, taken.all(), &Outcome::Done(&[b'y'; 3_900]));
+        let (has_step, is_done) = (!taken.is_empty(), !taken.is_empty() && finish().is_ok());
+        held[step] = (has_step && !is_done).then_some(taken);
+        is_done
+    };
+    // The workers of the second step are away, until the first one has taken all that it may.
+    while work(0) {}
+    while left > 0 {
+        within("an instance ends", PATIENCE, || {
+            while work(0) {}
+            work(1)
+        });
+        left -= 1;
+    }
 }
 
 #[ignore = "needs namespaces"]

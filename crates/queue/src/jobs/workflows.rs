@@ -223,6 +223,12 @@ impl Store {
         self.workflows.all.get(&(queue.slot() as u32))?.workflow.step_ended_by(message)
     }
 
+    /// See [`Workflow::is_opened_by`].
+    pub fn opens_instance(&self, queue: QueueId, message: &Record<'_>) -> bool {
+        let entry = self.workflows.all.get(&(queue.slot() as u32));
+        entry.is_some_and(|it| it.workflow.is_opened_by(message))
+    }
+
     /// Lets a workflow follow a step that has returned from the dead letters, or refuses the step.
     pub fn offer_step(
         &mut self,

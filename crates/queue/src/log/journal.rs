@@ -125,7 +125,12 @@ impl Journal {
 
     /// Uses room for a result or an error. Returns false if there is none.
     pub fn claim_room(&self, bytes: usize) -> bool {
-        let has_room = if bytes <= SHORT_BYTES { self.has_last_room() } else { self.has_room() };
+        self.claim(bytes, bytes <= SHORT_BYTES)
+    }
+
+    /// Like [`Journal::claim_room`]. An urgent claim may use the room that dead letters leave.
+    pub fn claim(&self, bytes: usize, is_urgent: bool) -> bool {
+        let has_room = if is_urgent { self.has_last_room() } else { self.has_room() };
         has_room.then(|| self.use_room(bytes)).is_some()
     }
 

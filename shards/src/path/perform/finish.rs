@@ -298,7 +298,10 @@ impl Performer {
 
     fn post(&mut self, name: &str, records: Records<'_>, post: Post) -> Result<Stored, Rejection> {
         let queue = match (self.stores.open(name), post) {
-            (Err(_), Post::Step) => self.declare(name, None)?.0,
+            // Also while room is short, since only its steps let an instance end.
+            (Err(_), Post::Step) => {
+                self.declare_part(self.stores.partitions().named(name), name, None, 0)?.0
+            }
             (Err(_), Post::Report) => self.declare(name, Some(report_options()))?.0,
             (found, _) => found?,
         };
@@ -321,8 +324,11 @@ impl Performer {
     }
 
     fn put_steps(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
-        if self.draining || !self.has_room_for_steps(put.queue) {
-            self.may_add_to(put.queue)?;
+        if (self.draining || !self.has_room_for_steps(put.queue))
+            && let Err(why) = self.may_add_to(put.queue)
+            && (why.code != Code::ResourceExhausted || !self.claim_disk_for_steps(put))
+        {
+            return Err(why);
         }
         self.stores.of(put.queue).put_steps(put, self.now, &mut self.stored)?;
         self.note_put(put);
@@ -333,8 +339,7 @@ impl Performer {
         // Like a dead letter, it may use the room that puts have left on a full disk.
         if !self.has_room_for_result(put)
             && let Err(why) = self.may_store_in(put.queue)
-            && (why.code != Code::ResourceExhausted
-                || !self.stores.journal().claim_room(put.records.as_bytes().len()))
+            && (why.code != Code::ResourceExhausted || !self.claim_disk_for_answer(put))
         {
             return Err(why);
         }

@@ -15,6 +15,8 @@ use crate::shedding::Shed;
 const SHORT_RESULT_BYTES: usize = 4 << 10;
 /// So are steps for a queue that has less than this fraction of the budget.
 const FEW_STEPS_DIVISOR: u64 = 256;
+/// On a full disk, a queue with fewer messages gets steps from the last room.
+const FEW_STEPS: u64 = 8;
 
 const TOO_LARGE_BY_NOW: Rejection = Rejection::new(
     Code::Overloaded,
@@ -58,6 +60,22 @@ impl Performer {
         self.shed == Shed::Puts
             && self.not_stored.is_none()
             && self.stores.get(queue).needed_bytes(queue).is_ok_and(is_small)
+    }
+
+    /// Uses room of a full disk for steps, since only these end the instances that have filled it.
+    /// A queue whose workers are about to run out of steps goes before dead letters.
+    pub(super) fn claim_disk_for_steps(&self, put: &Put<'_>) -> bool {
+        let waiting = self.stores.get(put.queue).messages_in(put.queue);
+        let is_urgent = waiting.is_ok_and(|it| it < FEW_STEPS);
+        self.stores.journal().claim(put.records.as_bytes().len(), is_urgent)
+    }
+
+    /// Uses room of a full disk for a result or an error. The last room is not for first steps,
+    /// or a backlog of them would leave none for the instances that are under way.
+    pub(super) fn claim_disk_for_answer(&self, put: &Put<'_>) -> bool {
+        let (store, journal) = (self.stores.get(put.queue), self.stores.journal());
+        let opens = put.records.iter().any(|it| store.opens_instance(put.queue, &it));
+        (!opens || journal.has_room()) && journal.claim_room(put.records.as_bytes().len())
     }
 
     /// Returns a page of the accounts of a partition.
