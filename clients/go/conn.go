@@ -27,6 +27,7 @@ const (
 	classTake                // waits for messages
 	classSleep               // has wait_ms, and does not count as in flight
 	classPing
+	classWithdrawal // needs no slot, since each one ends a request that has one
 	classes
 )
 
@@ -234,7 +235,7 @@ func (c *conn) read() error {
 		if !expected {
 			return ErrProtocol
 		}
-		if last {
+		if last && waiting.class != classWithdrawal {
 			<-c.slots[waiting.class]
 		}
 		waiting.deliver(answer)
@@ -278,25 +279,47 @@ func (c *conn) readBody(length int) ([]byte, error) {
 
 // send queues a request when there is room for it. After an error, deliver is not called.
 func (c *conn) send(ctx context.Context, r *request, deliver func(reply)) error {
-	length := len(r.body) + len(r.tail)
-	if length > c.greeting.FrameBytesMax {
-		return refusal(ErrTooLarge, "the request has %d bytes, and a frame at most %d: split it",
+	_, err := c.sendNumbered(ctx, r, deliver)
+	return err
+}
+
+// sendNumbered is like [conn.send], and returns the number of the request.
+func (c *conn) sendNumbered(ctx context.Context, r *request, deliver func(reply)) (uint32, error) {
+	if length := len(r.body) + len(r.tail); length > c.greeting.FrameBytesMax {
+		return 0, refusal(ErrTooLarge, "the request has %d bytes, and a frame at most %d: split it",
 			length, c.greeting.FrameBytesMax)
 	}
 	if err := c.lockWithRoom(ctx, r.class, r.impatient); err != nil {
-		return &lostError{cause: err}
+		return 0, &lostError{cause: err}
 	}
+	number := c.queueLocked(r, deliver)
+	c.mu.Unlock()
+	signal(c.wake)
+	return number, nil
+}
+
+func (c *conn) queueLocked(r *request, deliver func(reply)) uint32 {
 	for used := true; used; _, used = c.pending[c.number] {
 		c.number++
 	}
+	length := len(r.body) + len(r.tail)
 	c.output = wire.Header{Length: uint32(length), Kind: r.kind, Request: c.number}.Append(c.output)
 	c.output = append(append(c.output, r.body...), r.tail...)
 	c.queued += int64(wire.HeaderBytes + length)
 	c.ending = c.ending || r.last
 	c.pending[c.number] = exchange{r.kind, r.class, c.queued, deliver}
+	return c.number
+}
+
+// withdraw ends the wait of a request in the server, unless that is too old and refuses this.
+func (c *conn) withdraw(number uint32) {
+	c.mu.Lock()
+	if _, waits := c.pending[number]; waits && c.err == nil && !c.ending {
+		body := wire.Body(nil).U32(number)
+		c.queueLocked(&request{kind: wire.Ping, class: classWithdrawal, body: body}, func(reply) {})
+	}
 	c.mu.Unlock()
 	signal(c.wake)
-	return nil
 }
 
 // lockWithRoom returns with the lock and a slot of the class, or with an error and neither.
@@ -344,7 +367,7 @@ func (c *conn) roundTrip(ctx context.Context, r *request) ([]byte, error) {
 	// decided is set by the reply or by the end of the context, whichever comes first.
 	var decided atomic.Bool
 	replies, abandoned := make(chan reply, 1), r.abandoned
-	err := c.send(ctx, r, func(answer reply) {
+	number, err := c.sendNumbered(ctx, r, func(answer reply) {
 		if !decided.Swap(true) {
 			replies <- answer
 		} else if abandoned != nil && answer.err == nil {
@@ -359,6 +382,9 @@ func (c *conn) roundTrip(ctx context.Context, r *request) ([]byte, error) {
 	case answer = <-replies:
 	case <-ctx.Done():
 		if !decided.Swap(true) {
+			if r.class.waits() {
+				c.withdraw(number)
+			}
 			return nil, &lostError{ctx.Err(), true}
 		}
 		answer = <-replies

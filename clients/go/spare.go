@@ -9,8 +9,8 @@ import (
 // errNoSlot says that a request was not sent, and should try the spare connection.
 var errNoSlot = errors.New("the connection has too many requests that wait")
 
-// spare is a further connection to the same address. No request can be withdrawn from the server,
-// so those that wait there, also abandoned ones, could otherwise block the ones for other queues.
+// spare is a further connection to the same address. The requests that wait in the server could
+// otherwise block those for other queues. An old server also keeps the abandoned ones.
 type spare struct {
 	// conn is nil after a failure. It is valid when dialed is closed.
 	conn   *conn

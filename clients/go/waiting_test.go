@@ -115,6 +115,7 @@ func TestAbandonedTakesDoNotBlockOtherOnes(t *testing.T) {
 	})
 	abandon()
 	receive(ctx, t, ended)
+	until(ctx, t, "their waits end", func() bool { return stats(ctx, t, idle).WaitingTakes == 0 })
 	taken := inBackground(func() error { return errorOf(other.Take(ctx, 1)) })
 	until(ctx, t, "the take waits", func() bool { return stats(ctx, t, other).WaitingTakes == 1 })
 	put(ctx, t, other, "a")

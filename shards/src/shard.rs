@@ -18,6 +18,7 @@ mod parts;
 mod sessions;
 mod storing;
 mod transport;
+mod withdrawing;
 
 use std::collections::VecDeque;
 use std::rc::Rc;

@@ -238,6 +238,40 @@ def test_a_cancelled_take_uses_no_delivery(one_port: str, name: str) -> None:
     asyncio.run(run())
 
 
+def test_a_cancelled_request_ends_its_wait(one_port: str, name: str) -> None:
+    async def check(queue: Any, figure: str, work: Any) -> None:
+        async def until_it(waits: bool) -> None:
+            while bool((await queue.stat())[figure]) != waits:
+                await asyncio.sleep(0.005)
+
+        task = asyncio.ensure_future(work)
+        await asyncio.wait_for(until_it(True), 60)
+        task.cancel()
+        await asyncio.wait_for(until_it(False), 20)
+
+    async def consume(queue: Any) -> None:
+        async for _ in queue.consume():
+            pass
+
+    async def run() -> None:
+        async with ringway.aio.connect(one_port) as client:
+            for parts in (0, 2):
+                idle = await client.declare(f"{name}-{parts}", spread=parts, wait_max=600)
+                await check(idle, "waiting_takes", idle.take(wait=600))
+                await check(idle, "waiting_takes", consume(idle))
+            full = await client.declare(name, messages_max=1, when_full="hold", wait_max=600)
+            await full.put("first")
+            await check(full, "held_puts", full.put("cancelled"))
+
+    asyncio.run(run())
+    with ringway.connect(one_port) as client:
+        full = client.open(name)
+        with pytest.raises(ringway.DeadlineExceeded):
+            full.put("late", timeout=0.5)
+        until(lambda: full.stat()["held_puts"] == 0)
+        assert [it.payload for _ in "ab" for it in full.take(acknowledged=True)] == [b"first"]
+
+
 def test_an_extension_behind_the_last_ack_is_no_loss(
     address: str, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -124,7 +124,7 @@ kinds! {
     Purge = 10, Queue, [Administer], false, [NoSuchQueue, InvalidOption, ResourceExhausted];
     /// Remove a queue with all its messages.
     Delete = 11, Queue, [Administer], false, [NoSuchQueue, InvalidOption, ResourceExhausted];
-    /// Ask for a sign of life.
+    /// Ask for a sign of life, and with a body, end the waits of earlier requests.
     Ping = 12, Connection, [], true, [InvalidOption];
     /// The body comes back.
     Echo = 13, Connection, [], true, [];

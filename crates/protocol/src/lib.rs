@@ -38,6 +38,7 @@ pub mod request;
 mod settle;
 mod take;
 pub mod trailer;
+mod withdrawal;
 
 pub use code::{Code, Level, Rejection};
 pub use frame::{Frame, HEADER_BYTES, Header, Split};

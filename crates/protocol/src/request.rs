@@ -22,6 +22,7 @@ pub use crate::settle::{
     BACK_OFF, DEAD_LETTER, Range, Ranges, Settle, SingleAck, encode_nack, encode_settle,
 };
 pub use crate::take::{SingleTake, Take};
+pub use crate::withdrawal::{WITHDRAWAL_VERSION, WITHDRAWN_MAX, encode_withdrawal, withdrawn};
 
 /// Every request of version 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

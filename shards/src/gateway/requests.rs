@@ -145,8 +145,8 @@ impl Requests {
         }
     }
 
-    /// Frees the slot of an abandoned request that gets no further reply.
-    pub fn forget(&mut self, number: u32) {
+    /// Frees the slot of an abandoned request after its reply.
+    fn forget(&mut self, number: u32) {
         self.slots[index(number)] = Slot::Free;
         self.free.push(number.wrapping_add(1 << INDEX_BITS));
         self.cancelled.retain(|it| *it != number);

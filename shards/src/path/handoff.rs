@@ -19,7 +19,9 @@ use ringway_protocol::{
 use rtrb::{Consumer, Producer, RingBuffer};
 
 use super::perform::Performed;
-use crate::limits::{HANDOFF_BATCH_BYTES, HANDOFF_BUFFER_BYTES_MAX, HANDOFF_SLOTS, REMOTE_SLOTS};
+use crate::limits::{
+    HANDOFF_BATCH_BYTES, HANDOFF_BUFFER_BYTES_MAX, HANDOFF_SLOTS, REMOTE_SLOTS, UNSENT_SIGNALS_MAX,
+};
 use crate::origin::Identity;
 use crate::queue::Late;
 use crate::queue::journal::Journal;
@@ -284,6 +286,14 @@ impl<S> Handoffs<S> {
     pub fn signal(&mut self, shard: usize, signal: Handoff<S>) {
         self.unsent = true;
         self.link(shard).signals.push_back(signal);
+    }
+
+    /// Sends [`Handoff::Cancelled`], unless the shard is this one or has fallen far behind. The
+    /// waits then last for their whole time.
+    pub(crate) fn end_waits(&mut self, shard: usize, peer: u64, numbers: &[u32]) {
+        if self.links[shard].as_ref().is_some_and(|it| it.signals.len() < UNSENT_SIGNALS_MAX) {
+            self.signal(shard, Handoff::Cancelled(peer, numbers.into()));
+        }
     }
 
     /// Sends the same signal to every other shard.

@@ -3,7 +3,7 @@
 use ringway_protocol::{Frame, HEADER_BYTES, Header, Kind, LeaseId, QueueId, reply};
 
 use super::handoff::*;
-use crate::limits::{HANDOFF_BATCH_BYTES, HANDOFF_SLOTS};
+use crate::limits::{HANDOFF_BATCH_BYTES, HANDOFF_SLOTS, UNSENT_SIGNALS_MAX};
 use crate::origin::{Identity, Interface};
 use crate::queue::journal::Journal;
 use crate::stats::ShardStats;
@@ -178,4 +178,16 @@ fn the_replies_to_a_series_name_all_of_their_leases() {
     assert_eq!((entry.peer, entry.released, rest.len()), (7, 300, 0));
     assert_eq!(entry.replies(), (3, &batch[ENTRY_BYTES + HEADER_BYTES..]));
     assert!(entry.all_delivered().eq([4, 5].map(|lease| (QueueId(9), LeaseId(lease)))));
+}
+
+#[test]
+fn withdrawals_for_a_slow_shard_are_bounded() {
+    let (stats, journal) = (ShardStats::default(), Journal::default());
+    let mut ends = Handoffs::<()>::connect(2);
+    (0..2 * UNSENT_SIGNALS_MAX).for_each(|_| ends[0].end_waits(1, 7, &[1]));
+    let arrived = std::iter::from_fn(|| {
+        ends[0].flush(&journal, &stats, |_| ());
+        ends[1].next_arrival(0)
+    });
+    assert_eq!(arrived.count(), UNSENT_SIGNALS_MAX);
 }

@@ -131,6 +131,8 @@ pub struct Performer {
     pub(crate) waitlists: Waitlists,
     /// The queue of the last put, and the bytes of all puts since the shard has reset them.
     pub(crate) last_put: (QueueId, usize),
+    /// The numbers of the requests that the connection at hand has withdrawn.
+    pub(crate) withdrawn: Vec<u32>,
     attempts: receives::Attempts,
     taken: Taken,
     stored: Stored,
@@ -215,6 +217,7 @@ impl Performer {
             archives: Vec::new(),
             budget_bytes: u64::MAX,
             forwards: Vec::new(),
+            withdrawn: Vec::new(),
             not_stored: None,
             shortage: Shortage::Nothing,
             needs_no_commit: false,
@@ -298,11 +301,24 @@ impl Performer {
             Ok(Request::Transfer(transfer)) => self.transfer(asker, transfer, out),
             Ok(Request::Upload(chunk)) => self.upload(asker, chunk, out),
             Ok(Request::Download(wanted)) => self.download(asker, wanted, out),
+            Err(why) => self.withdraw(asker, frame, out).ok_or(*why),
             _ => request.and_then(|request| self.administer(asker, request, out)),
         };
         performed.unwrap_or_else(|why| {
             self.park_or_refuse((asker, *frame), (Kind::from_number(kind), why), out)
         })
+    }
+
+    /// Notes the numbers in a withdrawal, and answers it. Returns `None` for any other frame.
+    #[cold]
+    fn withdraw(
+        &mut self,
+        asker: Asker,
+        frame: &Frame<'_>,
+        out: &mut Outgoing,
+    ) -> Option<Performed> {
+        self.withdrawn.extend(ringway_protocol::request::withdrawn(*frame)?);
+        self.administer(asker, Request::Ping, out).ok()
     }
 
     /// Refuses a request. Writes the refusal as its reply, unless the code ends the connection or

@@ -17,7 +17,6 @@ use crate::gateway::{Frames, Gateway, GatewayPorts, Sessions, Visitor};
 use crate::path::connection::{Connection, ONLY_ENCRYPTED, Phase, Receiving, is_handshake};
 use crate::path::decode::Inbox;
 use crate::path::handoff::Handoff;
-use crate::path::operations::Runner;
 use crate::shedding::Shed;
 use crate::users::Table;
 use crate::world::World;
@@ -204,37 +203,17 @@ impl<W: World> Shard<W> {
         self.continue_after_session(slot);
     }
 
-    /// Ends the waits whose clients have cancelled their requests, as if their time were over.
+    /// Ends the waits whose clients have cancelled their requests.
     fn cancel_abandoned(&mut self, slot: u32) {
-        let peer = self.connections.peer(slot);
-        let Self { connections, operations, performer, handoffs, .. } = self;
-        let Some(connection) = connections.at(slot).filter(|it| it.is_served()) else { return };
+        let Some(connection) = self.connections.at(slot) else { return };
         let Some(session) = &connection.session else { return };
-        let mut numbers = match connection.stall {
+        let numbers = match connection.stall {
             // Some of them have not begun to wait, and have to be cancelled again.
             Some(_) => session.requests().cancelled.clone(),
             None => std::mem::take(&mut session.requests().cancelled),
         };
-        if numbers.is_empty() {
-            return;
-        }
-        numbers.sort_unstable();
-        performer.stores.cancel((performer.shard as u8, peer), &numbers, performer.now);
-        // A take from a spread queue is an operation, which ends without a reply.
-        let mut runner = Runner::new(operations, performer, handoffs);
-        for operation in Vec::from_iter(connection.holds.idle()) {
-            if let Some(number) = runner.request_of(operation)
-                && numbers.binary_search(&number).is_ok()
-                && let Some(reserved) = runner.cancel(operation)
-            {
-                connection.holds.let_go(operation);
-                connection.release_operation(reserved);
-                connection.session.iter().for_each(|it| it.requests().forget(number));
-                connection.session.iter().for_each(|it| it.call());
-            }
-        }
-        if connection.elsewhere > 0 {
-            handoffs.tell_all(|| Handoff::Cancelled(peer, numbers.as_slice().into()));
+        if !numbers.is_empty() {
+            self.end_waits(slot, numbers);
         }
     }
 

@@ -232,6 +232,9 @@ impl<W: World> Shard<W> {
     }
 
     fn after_serving(&mut self, slot: u32, flow: Result<Flow, Rejection>) {
+        if !self.performer.withdrawn.is_empty() {
+            self.end_withdrawn(slot);
+        }
         match flow {
             // The dispatcher has ended the service.
             Ok(Flow::Close) => return self.after_service(slot),

@@ -9,6 +9,7 @@
 //! | `spread*`, `growing` | queues that are spread over several shards |
 //! | `workflows` | steps, results and failures of workflows |
 //! | `push` | deliveries without takes, puts that wait for room, one active consumer |
+//! | `withdrawing` | requests whose callers have left |
 //! | `blobs`, `blobs_of_others` | messages over 64 KiB |
 //! | `gateway` | the interface for gateways |
 //! | `anything` | any request in any state |
@@ -35,4 +36,5 @@ mod together;
 mod transfer;
 #[path = "../../../tests/common/waiting.rs"]
 mod waiting;
+mod withdrawing;
 mod workflows;

@@ -171,7 +171,7 @@ impl Swarm {
         // A waiting take pauses for a millisecond if its payload was evicted before it was written,
         // or was appended to a segment that a start has left on the disk.
         self.habits.waits &= !self.is_cold();
-        self.habits.strays = Rate::NEVER;
+        (self.habits.strays, self.habits.withdraws) = (Rate::NEVER, false);
         // Other paths move the ends of series, so neither run has any where these ends matter.
         let without = Vec::from_iter(Some(FastPath::TakeSeries).filter(|it| self.may_differ(*it)));
         Self { without, has_workflows: false, is_in_step: true, ..self }

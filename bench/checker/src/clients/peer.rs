@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ringway_protocol::greeting::Greet;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
-use ringway_protocol::request::Browse;
+use ringway_protocol::request::{Browse, WITHDRAWN_MAX, encode_withdrawal};
 use ringway_protocol::{Code, Frame, GroupId, HEADER_BYTES, Header, Reply, Request, Split, frame};
 
 use super::{Outside, Read};
@@ -53,6 +53,16 @@ impl Server<'_, '_> {
         self.peer.ask(asked, ask, stream, self.outside, |name, out| {
             request.encode(name.0, name.1, out);
         });
+    }
+
+    /// Ends the waits of about half of the unanswered requests, as callers that leave do.
+    pub fn withdraw_some(&mut self, chance: &mut Chance) {
+        let numbers = self.peer.outstanding.keys().map(|(_, number)| *number);
+        let numbers = Vec::from_iter(numbers.take(WITHDRAWN_MAX).filter(|_| chance.once_in(2)));
+        if !numbers.is_empty() {
+            let write = |name, out: &mut _| encode_withdrawal(&numbers, name, out);
+            self.peer.ask(Asked::Counted("withdrawals"), Ask::Other, 0, self.outside, write);
+        }
     }
 }
 

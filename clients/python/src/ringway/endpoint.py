@@ -80,6 +80,7 @@ class Endpoint:
         self._task: Future[None] | None = None
         self._is_flushing = False
         self._will_set_timers = False
+        self._will_withdraw = False
         self._loan: Loan | None = None
         self._lone_puts = 0
         self._peer = ""
@@ -167,6 +168,12 @@ class Endpoint:
         self.note_progress()
         self.wake()
 
+    def note_departure(self) -> None:
+        """Notes that a caller has left. Its request may still wait in the server."""
+        if self.link.flight and not self._will_withdraw:
+            self._will_withdraw = True
+            self._loop.call_soon(self._withdraw)
+
     def note_progress(self) -> None:
         """Lets :meth:`stop` check whether a caller still waits."""
         if self._progress and not self._progress.done():
@@ -205,7 +212,17 @@ class Endpoint:
 
     def _set_timer(self, ticket: Ticket) -> None:
         if ticket.end != inf:
-            ticket.timer = self._loop.call_later(ticket.end - monotonic(), self.link.expire, ticket)
+            ticket.timer = self._loop.call_later(ticket.end - monotonic(), self._expire, ticket)
+
+    def _expire(self, ticket: Ticket) -> None:
+        self.link.expire(ticket)
+        self.note_departure()
+
+    def _withdraw(self) -> None:
+        self._will_withdraw = False
+        self.link.withdraw_abandoned()
+        if self.link.waiting:
+            self.wake()
 
     def _recall_if_unused(self, loan: Loan) -> None:
         """The engine does not see the end of a lent connection, so it soon takes it back."""

@@ -141,8 +141,8 @@ class Engine:
         self._apart[usual].submit(Ticket(put, waiter, self.deadline(timeout).end(put.wait)))
 
     def withdraw(self, put: Request[Any]) -> None:
-        """Takes a held put back. The server drops one only at the end of its connection, so the
-        other held puts of that connection are sent again."""
+        """Takes a held put back. An old server drops one only at the end of its connection, so
+        the other held puts of that connection are sent again."""
         for endpoint in self._apart.values():
             if any(ticket.request is put for ticket in endpoint.link.flight.values()):
                 endpoint.reconnect()
@@ -168,6 +168,12 @@ class Engine:
         endpoint.link.unclaimed(request, value, self._loop.time())
         endpoint.wake()
 
+    def note_departure(self) -> None:
+        """Ends the waits in the server whose callers were cancelled."""
+        if not self._is_closing:
+            for endpoint in self.endpoints():
+                endpoint.note_departure()
+
     def release(self, asked: dict[int, list[Request[Any]]]) -> None:
         """Ends the wait for these takes without a message.
 
@@ -176,6 +182,7 @@ class Engine:
         for request in (request for takes in list(asked.values()) for request in takes):
             for endpoint in self.endpoints():
                 endpoint.link.release(request, [])
+        self.note_departure()
         if asked and self.state is not State.CLOSED:
             self._loop.call_later(RELEASE_SECONDS, self.release, asked)
 

@@ -120,8 +120,8 @@ pub(crate) trait Link: Debug + Send + Sync + Sized + 'static {
     fn spawn(work: impl Future<Output = ()> + Send + 'static) -> bool;
 }
 
-/// A request that waits for its reply. If it is dropped before that, the reply is ignored, and
-/// messages that arrive with it return to their queue at once.
+/// A request that waits for its reply. If it is dropped before that, its wait in the server ends,
+/// and messages that still arrive for it return to their queue at once.
 #[derive(Debug)]
 pub(crate) struct Begun<L: Link> {
     link: Arc<L>,
@@ -229,7 +229,7 @@ impl<L: Link> Drop for Begun<L> {
             shared.chunks.fetch_sub(1, Ordering::Relaxed);
         }
         if let Some(ticket) = self.ticket {
-            shared.mux().abandon(ticket);
+            shared.mux().abandon(ticket, shared.welcome.version);
             shared.room.notify_additional(1);
             self.link.nudge();
         }

@@ -17,7 +17,7 @@ use std::task::Waker;
 
 use ringway_protocol::frame::{Frame, Kind, REPLY};
 use ringway_protocol::limits::CHUNK_BYTES_MAX;
-use ringway_protocol::request::Range;
+use ringway_protocol::request::{Range, WITHDRAWAL_VERSION};
 use ringway_protocol::{LeaseId, QueueId, Reply, Request, SubscriptionId};
 
 pub(crate) use self::slot::Pushed;
@@ -310,8 +310,8 @@ impl Mux {
         }
     }
 
-    /// Ignores the reply to a request from now on.
-    pub fn abandon(&mut self, ticket: Ticket) {
+    /// Ignores the reply to a request from now on, and ends its wait in a server of this version.
+    pub fn abandon(&mut self, ticket: Ticket, version: u16) {
         let index = self.index(ticket);
         let slot = &mut self.slots[index];
         slot.waker = None;
@@ -320,6 +320,13 @@ impl Mux {
         }
         if slot.phase == Phase::Waiting {
             slot.phase = Phase::Abandoned;
+            let may_wait =
+                matches!(slot.kind, Kind::Take | Kind::Put | Kind::Control | Kind::Workflow);
+            if may_wait && version >= WITHDRAWAL_VERSION {
+                let before = self.outbox.len();
+                self.outbox.withdraw(ticket.0, NO_CALLER);
+                self.queued += (self.outbox.len() - before) as u64;
+            }
             return;
         }
         // The reply has arrived already: handles it as one that arrives after the request was

@@ -104,6 +104,11 @@ impl Outbox {
         request::encode_nack((queue, lease), ranges, delay_ms, (0, number), &mut self.bytes);
     }
 
+    /// Appends a request that ends the wait of an earlier one.
+    pub(crate) fn withdraw(&mut self, earlier: u32, number: u32) {
+        request::encode_withdrawal(&[earlier], (0, number), &mut self.bytes);
+    }
+
     /// Appends a put with a producer's id and sequence.
     pub fn put_as(&mut self, queue: QueueId, producer: Producer, batch: &Batch, number: u32) {
         let put = Put { queue, producer: Some(producer), records: records(batch) };

@@ -151,3 +151,28 @@ fn messages_that_wait_in_the_client_keep_their_leases() {
     }
     assert_eq!(client.stat_queue(queue).unwrap().get(0, "expired_leases"), 0);
 }
+
+#[test]
+fn a_dropped_take_ends_its_wait() {
+    let (plane, client) = served();
+    let queue = client.declare("idle", None).unwrap();
+    let waiting = || client.stat_queue(queue).unwrap().get(0, "waiting_takes");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let (address, options) = (plane.address().to_string(), Default::default());
+        let other = tasks::Client::connect(&address, &options).await.unwrap();
+        let wait = TakeOptions { wait: 2 * PATIENCE, ..TakeOptions::default() };
+        let until = async |takes| {
+            let end = Instant::now() + PATIENCE;
+            while waiting() != takes {
+                assert!(Instant::now() < end, "{} takes wait", waiting());
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let taker = other.clone();
+        let taking = tokio::spawn(async move { taker.take(queue, &wait).await.map(drop) });
+        until(1).await;
+        taking.abort();
+        until(0).await;
+    });
+}

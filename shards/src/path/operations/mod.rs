@@ -93,6 +93,8 @@ struct Call {
     idles: bool,
     /// Whether the operation ends with its connection.
     is_cancellable: bool,
+    /// Whether the client has withdrawn its take, which then does not wait.
+    is_withdrawn: bool,
     /// The spread queue at whose parts requests of this operation wait.
     waits_at: Option<Rc<Spread>>,
     /// For a publish, the bytes that it stores in all queues together.
@@ -255,6 +257,7 @@ impl Operations {
             holds,
             idles: false,
             is_cancellable: false,
+            is_withdrawn: false,
             waits_at: None,
             scattered: 0,
             makes: QueueId(0),

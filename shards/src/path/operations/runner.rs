@@ -15,7 +15,7 @@ use ringway_protocol::{
 };
 
 use super::holds::Held;
-use super::spread::{Spread, spread_over};
+use super::spread::{Spread, TAKE, spread_over};
 use super::{
     ALONE, CHANGING, Call, Job, Memory, Operation, Operations, Refusal, ShardReply, Worker, among,
     work,
@@ -202,10 +202,21 @@ impl<'a> Runner<'a> {
         Some((promised, waits, requests))
     }
 
-    /// Returns the number of the request that has begun an operation, unless that has ended.
-    pub(crate) fn request_of(&self, peer: u64) -> Option<u32> {
-        let call = self.operations.slots[peer as u32 as usize].call.as_ref();
-        call.filter(|call| call.peer == peer).map(|call| call.origin.request)
+    /// Ends the wait of an operation, if it is a take with one of these sorted request numbers. The
+    /// parts then answer it as usual.
+    pub(crate) fn end_wait(&mut self, peer: u64, numbers: &[u32]) {
+        let call = self.operations.slots[peer as u32 as usize].call.as_mut();
+        let Some(call) = call.filter(|it| it.peer == peer && it.kind == Kind::Take) else { return };
+        if call.is_withdrawn || numbers.binary_search(&call.origin.request).is_err() {
+            return;
+        }
+        call.is_withdrawn = true;
+        let (waits_at, here, now) = (call.waits_at.clone(), self.here(), self.performer.now);
+        self.performer.stores.cancel((here as u8, peer), &[TAKE], now);
+        for part in waits_at.iter().flat_map(|spread| &spread.parts) {
+            let shard = self.shard_of(*part);
+            self.handoffs.end_waits(shard, peer, &[TAKE]);
+        }
     }
 
     /// Changes the credit of a subscription to a spread queue, or ends the subscription. Other
@@ -607,6 +618,7 @@ pub(crate) trait Links {
     fn begin_replies(&mut self, shard: usize) -> Vec<u8>;
     fn end_replies(&mut self, shard: usize, batch: Vec<u8>, position: u64);
     fn call_off(&mut self, shard: usize, peer: u64);
+    fn end_waits(&mut self, shard: usize, peer: u64, numbers: &[u32]);
     fn give_back(&mut self, shard: usize, queue: QueueId, lease: LeaseId);
     fn give_up_blob(&mut self, shard: usize, blob: BlobId);
 }
@@ -639,6 +651,10 @@ impl<S> Links for Handoffs<S> {
 
     fn call_off(&mut self, shard: usize, peer: u64) {
         self.signal(shard, Handoff::Gone(peer));
+    }
+
+    fn end_waits(&mut self, shard: usize, peer: u64, numbers: &[u32]) {
+        self.end_waits(shard, peer, numbers);
     }
 
     fn give_back(&mut self, shard: usize, queue: QueueId, lease: LeaseId) {

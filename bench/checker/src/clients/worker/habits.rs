@@ -34,6 +34,8 @@ pub struct Habits {
     pub backlog: usize,
     /// Whether takes wait.
     pub waits: bool,
+    /// Whether it withdraws requests. Its takes then wait for longer.
+    pub withdraws: bool,
     /// Whether takes acknowledge their messages at once.
     pub acknowledged: bool,
     /// Whether the messages of a lease are settled one by one.
@@ -72,6 +74,7 @@ impl Habits {
             fails: Rate(chance.pick(&[0, 0, 50_000, 400_000])),
             lingers: Rate(chance.pick(&[0, 0, 30_000, 200_000])),
             strays: Rate(chance.pick(&[0, 0, 50_000, 500_000])),
+            withdraws: chance.once_in(2),
         }
     }
 }
@@ -91,7 +94,13 @@ impl Worker {
 
     /// Makes the next requests, unless too many are in flight.
     pub(super) fn follow(&mut self, habits: Habits, server: &mut Server<'_, '_>) {
-        if server.peer.unwritten() > 0 || server.peer.outstanding() > habits.depth {
+        if server.peer.unwritten() > 0 {
+            return;
+        }
+        if habits.withdraws && server.peer.outstanding() > 0 && self.chance.once_in(8) {
+            return server.withdraw_some(&mut self.chance);
+        }
+        if server.peer.outstanding() > habits.depth {
             return;
         }
         let index = self.chance.below(self.plans.len());
@@ -125,11 +134,12 @@ impl Worker {
             self.tide = Tide { level, is_draining: level >= habits.backlog };
             return;
         }
+        let wait_ms = self.plans[0].scene.ms(if habits.withdraws { 10 } else { 1 }) as u32;
         let take = Take {
             queue: known.queue,
             messages_max: habits.take_messages,
             bytes_max: habits.take_bytes,
-            wait_ms: if habits.waits { self.plans[0].scene.ms(1) as u32 } else { 0 },
+            wait_ms: if habits.waits { wait_ms } else { 0 },
             lease_ms: 0,
             group: self.any_group(known),
             acknowledged: habits.acknowledged,

@@ -61,6 +61,8 @@ class Carrier:
     def put(self, request: Request[Placed], deadline: Deadline) -> asyncio.Future[Placed]:
         """A faster :meth:`call` for a put, which has nothing to undo after a cancellation."""
         waiter: asyncio.Future[Placed] = asyncio.Future()
+        if request.wait:
+            waiter.add_done_callback(self._note_if_cancelled)
         self.engine.start(request, deadline, waiter)
         return waiter
 
@@ -78,6 +80,7 @@ class Carrier:
         except asyncio.CancelledError:
             if not waiter.cancel() and not waiter.cancelled() and not waiter.exception():
                 undo(waiter.result())
+            self._note_if_cancelled(waiter)
             raise
 
     def tell(self, do: Callable[..., object], *arguments: Any) -> None:
@@ -99,3 +102,7 @@ class Carrier:
     async def close(self, timeout: float) -> None:
         """Flushes and ends the connections."""
         await self.engine.close(timeout)
+
+    def _note_if_cancelled(self, waiter: asyncio.Future[Any]) -> None:
+        if waiter.cancelled():
+            self.engine.note_departure()

@@ -118,6 +118,7 @@ class Carrier:
             if not waiter.has_failed():  # Ctrl-C, gevent's Timeout, or an exception of a handler
                 with suppress(ClientClosed):  # closing has ended the request
                     self.tell(waiter.abandon, undo)
+                    self.tell(self.engine.note_departure)
             raise
 
     def tell(self, do: Callable[..., object], *arguments: Any) -> None:

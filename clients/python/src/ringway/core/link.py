@@ -315,6 +315,18 @@ class Link:
             if ticket.request is request and not ticket.waiter.done():
                 ticket.answer(value)
 
+    def withdraw_abandoned(self) -> None:
+        """Ends the waits in the server whose callers have left."""
+        flight, numbers = self.flight, []
+        for number, ticket in flight.items():
+            may_wait = ticket.request.wait or ticket.request.sleeps
+            if may_wait and not ticket.is_withdrawn and ticket.waiter.done():
+                ticket.is_withdrawn = True
+                numbers.append(number)
+        if numbers:
+            waiter = Callback(is_obsolete=lambda: self.flight is not flight)
+            self.waiting.appendleft(Ticket(requests.withdrawal(numbers), waiter))
+
     def is_busy(self) -> bool:
         """Whether a caller waits for a reply."""
         return any(not ticket.waiter.done() for ticket in (*self.flight.values(), *self.waiting))

@@ -378,6 +378,11 @@ def ping() -> Request[None]:
     return Request(Kind.PING, b"", nothing, None, inf)
 
 
+def withdrawal(numbers: Sequence[int]) -> Request[None]:
+    """Ends the waits of the requests with these numbers. An old server refuses that."""
+    return Request(Kind.PING, struct.pack(f"<{len(numbers)}I", *numbers), nothing, version=2)
+
+
 def echo(body: bytes) -> Request[bytes]:
     """Asks for the same bytes."""
     return Request(Kind.ECHO, body, Fields.rest, None, inf)

@@ -127,6 +127,8 @@ class Ticket:
     sendings: int = 0
     is_fence: bool = False
     """Whether later requests wait for its reply."""
+    is_withdrawn: bool = False
+    """Whether the server was asked to end its wait."""
 
     def may_be_sent(self, now: float) -> bool:
         """Whether it can be sent without the risk of taking effect twice."""

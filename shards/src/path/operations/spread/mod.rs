@@ -48,7 +48,7 @@ use crate::queue::partitions::Partitions;
 
 pub use self::make::{spread_of, spread_over};
 pub(super) use self::put::{SplitPut, check_stretches, put};
-pub(super) use self::take::{SpreadTake, take};
+pub(super) use self::take::{SpreadTake, TAKE, take};
 
 /// The spread queues of the plane, as one shard knows them.
 #[derive(Debug)]

@@ -23,7 +23,8 @@ use crate::path::operations::runner::{Begun, Runner};
 use crate::path::operations::{ALONE, Job, Operation};
 use crate::path::perform::promised_bytes;
 
-/// The request number of the acknowledgement. Takes have the number 0.
+/// The request numbers of the takes from the parts, and of the acknowledgement.
+pub(in crate::path::operations) const TAKE: u32 = 0;
 const ACK: u32 = 1;
 /// Bytes at the start of a delivery that contain the lease and its duration.
 const LEASE_BYTES: usize = 12;
@@ -69,7 +70,7 @@ impl Runner<'_> {
     }
 
     fn ask_to_take(&mut self, queue: QueueId, take: Take) {
-        self.ask_request((self.shard_of(queue), 0), &Request::Take(Take { queue, ..take }));
+        self.ask_request((self.shard_of(queue), TAKE), &Request::Take(Take { queue, ..take }));
     }
 }
 
@@ -102,7 +103,8 @@ pub(crate) async fn take(
         runner.call().waits_at = Some(spread.clone());
         // Even if the take acknowledges its messages at once, they are leased first: several parts
         // can deliver messages, but only one delivery may count.
-        let take = Take { acknowledged: false, ..take };
+        let wait_ms = if runner.call().is_withdrawn { 0 } else { take.wait_ms };
+        let take = Take { acknowledged: false, wait_ms, ..take };
         parts.iter().for_each(|part| runner.ask_to_take(*part, take));
     });
     let is_leased = operation.hear(|runner, reply| {
