@@ -6,6 +6,7 @@ import asyncio
 import threading
 import time
 from pathlib import Path
+from typing import Any
 
 import pytest
 from server import Proxy, serving, until
@@ -111,6 +112,26 @@ def test_a_server_that_starts_again(tmp_path: Path, name: str) -> None:
         assert [message.payload for message in audit.take(wait=5)] == [b"after"]
         loop.close()
         client.close()
+
+
+def test_a_put_that_ends_just_before_its_client_succeeds(
+    address: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with ringway.connect(address) as client, ringway.connect(address) as other:
+        queue = client.declare(name)
+        queue.put(b"first")
+        loop = client.carrier._run().loop
+        tell = loop.tell
+
+        def tell_and_stall(call: Any) -> bool:
+            monkeypatch.undo()
+            tell(call)
+            until(lambda: other.open(name).stat()["ready"] == 2)
+            client.close()
+            return not loop.has_ended
+
+        monkeypatch.setattr(loop, "tell", tell_and_stall)
+        assert queue.put(b"second").runs[0].first_sequence == 1
 
 
 def test_a_server_that_hangs(proxy: Proxy) -> None:

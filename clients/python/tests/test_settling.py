@@ -241,7 +241,9 @@ def test_a_cancelled_take_uses_no_delivery(one_port: str, name: str) -> None:
 def test_a_cancelled_request_ends_its_wait(one_port: str, name: str) -> None:
     async def check(queue: Any, figure: str, work: Any) -> None:
         async def until_it(waits: bool) -> None:
-            while bool((await queue.stat())[figure]) != waits:
+            while True:
+                if bool((await queue.stat())[figure]) == waits:
+                    return
                 await asyncio.sleep(0.005)
 
         task = asyncio.ensure_future(work)

@@ -112,7 +112,11 @@ class Carrier:
         cancellation."""
         waiter = Sleeper(self._run().make_lock())
         try:
-            self.tell(_begin, begin, waiter)
+            try:
+                self.tell(_begin, begin, waiter)
+            except ClientClosed:
+                if not waiter.done():  # the engine may have answered it just before its end
+                    raise
             return waiter.result()
         except BaseException:
             if not waiter.has_failed():  # Ctrl-C, gevent's Timeout, or an exception of a handler
