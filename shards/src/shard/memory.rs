@@ -110,8 +110,8 @@ impl<W: World> Shard<W> {
         }
     }
 
-    /// Returns the deduplication from which a queue is refused, if all queues have too much. A queue
-    /// may have as much as is left of a margin, so the largest ones stop first and the sum is bounded.
+    /// Returns the deduplication from which a queue is refused, if all queues have too much. That
+    /// is the rest of a margin, so the largest queues stop first and the sum is bounded.
     fn limit_dedup(&mut self, dedup_bytes: u64) -> Option<u64> {
         let (room, end) = (self.room_filled_by(dedup_bytes), &mut self.counted.dedup_end_bytes);
         let new = dedup_bytes + dedup_bytes / DEDUP_MARGIN_DIVISOR;

@@ -2,14 +2,17 @@
 
 use std::path::Path;
 
+use ringway_shards::queue::Store;
+use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::queue::stores::Stores;
 use ringway_shards::storage::format::ALL;
 use ringway_shards::storage::writer::CheckpointWriter;
 
 use super::stage::{
-    PARTITIONS, TestPlane, fast_folder, name_in, names, open_archive, put_in, restored,
+    PARTITIONS, TestPlane, config, fast_folder, name_in, names, open_archive, put_in, restored,
 };
 use crate::requests::take;
+use crate::support::at;
 
 const WHOLE_BYTES: u64 = 64 << 20;
 /// Messages of 60 KB that make a quiet log worth a checkpoint.
@@ -131,17 +134,19 @@ fn the_size_of_the_next_checkpoint_is_known_before() {
 
 #[test]
 fn the_checkpoint_of_another_host_must_leave_room_for_the_next_one() {
-    let folder = fast_folder();
-    let mut other = TestPlane::start_with(folder.path(), 1, 1, WHOLE_BYTES);
-    let now = other.shards[0].now;
-    store(&mut other, |it| (0..20).for_each(|_| put_in(it, 0, &[7; 50_000], now)));
+    let mut leader = Stores::new(Partitions::new(PARTITIONS, 1), 0, config());
+    leader.at(0).record_changes();
+    (0..20).for_each(|_| put_in(&mut leader, 0, &[7; 50_000], at(0)));
+    let (mut other, mut changes) = (Store::new(config()), Vec::new());
+    leader.at(0).append_changes(&mut changes);
+    other.apply(&changes).expect("they were just recorded");
     for (disk_bytes, fits) in [(1_100_000, false), (2_000_000, true)] {
         let folder = fast_folder();
         let archive = open_archive(folder.path(), WHOLE_BYTES).expect("an empty directory");
         archive.limit_bytes(disk_bytes);
         let mut writer = CheckpointWriter::create(&archive, (ALL, PARTITIONS), (1, 1)).unwrap();
         let mut add = |part: &[u8]| writer.add_filled(0, part).map_err(std::io::Error::other);
-        other.shards[0].stores.at(0).write_state(&mut add).expect("the payloads fit");
+        other.write_state(&mut add).expect("the payloads fit");
         let outcome = writer.finish(|_| 1, (1, Vec::new())).map(drop);
         assert_eq!(outcome.map_err(|it| it.is_full()), if fits { Ok(()) } else { Err(true) });
     }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use ringway_client::{SubscribeOptions, TakeOptions, tokio as tasks};
 
+use crate::waiting::until_async;
 use crate::{connect, served, take, texts};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -162,12 +163,8 @@ fn a_dropped_take_ends_its_wait() {
         let (address, options) = (plane.address().to_string(), Default::default());
         let other = tasks::Client::connect(&address, &options).await.unwrap();
         let wait = TakeOptions { wait: 2 * PATIENCE, ..TakeOptions::default() };
-        let until = async |takes| {
-            let end = Instant::now() + PATIENCE;
-            while waiting() != takes {
-                assert!(Instant::now() < end, "{} takes wait", waiting());
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
+        let until = |takes| {
+            until_async("so many takes wait", tokio::time::sleep, async move || waiting() == takes)
         };
         let taker = other.clone();
         let taking = tokio::spawn(async move { taker.take(queue, &wait).await.map(drop) });
