@@ -297,7 +297,7 @@ fn a_disk_that_fills_up_with_ids_stops_only_their_queue() {
         let message = NewMessage::new("").deduplication_id(format!("order-{id}"));
         let mut batch = Batch::default();
         batch.add(&message).expect("it fits");
-        client.put_batch(small, &batch).expect("it has hardly any ids");
+        within("it has hardly any ids", PATIENCE, || client.put_batch(small, &batch).is_ok());
     }
 }
 

@@ -205,8 +205,10 @@ fn a_crash_fails_a_ramp_and_each_report_keeps_the_finished_steps_with_their_warn
 fn no_signal_leaves_the_result_of_an_earlier_run() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let saved = folder.path().join("run.json").display().to_string();
-    // `timeout` sends its signal twice.
-    for (signals, shown) in [("KILL", "has not ended"), ("INT TERM", "a signal has ended")] {
+    // `timeout` sends its signal twice. A stopped process gets both together, also on a busy host.
+    for (signals, shown) in
+        [("KILL", "has not ended"), ("STOP INT TERM CONT", "a signal has ended")]
+    {
         let server = super::serve(1);
         fs::write(&saved, "an earlier result").expect("written");
         let mut load = begin_load(&server, &format!("--rate=100 --duration=1h --save={saved}"));

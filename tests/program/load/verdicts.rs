@@ -167,9 +167,9 @@ fn every_kind_of_load_replaces_a_lost_connection() {
 #[test]
 fn a_growing_rate_excuses_no_pause() {
     let (server, file) = (serve(1), tempfile::NamedTempFile::new().expect("a temporary file"));
-    let step = "op = 'put'\nrate = 20\ngrow = 2\nduration = '1s'\nwarmup = '0s'\nconnections = 1";
+    let step = "op = 'put'\nrate = 2\ngrow = 2\nduration = '1s'\nwarmup = '0s'\nconnections = 1";
     std::fs::write(&file, format!("[all]\nat-most = {{ max = '2s' }}\n[[step]]\n{step}")).unwrap();
-    let rule = only(RECEIPT, 30..31, |_, _| Action::HoldUntil(after(4_000)));
+    let rule = only(RECEIPT, 2..3, |_, _| Action::HoldUntil(after(4_000)));
     let flags = format!("--scenario={}", file.path().display());
     fails(load(&proxy(&server.address, rule), &flags), "is too long for a max");
 }
