@@ -100,6 +100,8 @@ pub struct Drained {
 /// What one consumer has got.
 #[derive(Default)]
 struct Consumed {
+    /// The takes that have brought messages.
+    deliveries: u64,
     /// The messages that it has tried to acknowledge.
     numbers: Vec<u64>,
     bytes: u64,
@@ -234,7 +236,9 @@ impl Keeper {
             let threads = Vec::from_iter(chances.into_iter().map(|it| scope.spawn(|| work(it))));
             Vec::from_iter(threads.into_iter().map(|it| it.join().expect("it does not panic")))
         });
-        self.drained.turns += takes;
+        // The messages of a frequent key go from one consumer to the next, and share no sync.
+        let deliveries = all.iter().map(|(_, got)| got.deliveries).sum::<u64>();
+        self.drained.turns += if self.shape == Shape::Keys { deliveries } else { takes };
         for (_, got) in &all {
             self.compared += got.numbers.iter().filter(|it| self.owed.remove(it)).count() as u64;
             self.drained.bytes += got.bytes;
@@ -253,6 +257,7 @@ impl Keeper {
         let Some(numbers) = self.compare(&taken, got).filter(|it| !it.is_empty()) else {
             return Ok(());
         };
+        got.deliveries += 1;
         if self.shape == Shape::Retries && chance.once_in(3) {
             let later = Retry::After(Duration::from_millis(chance.between(1, LATER_MS)));
             return self.client.nack_with(&taken, &[taken.all()], later).map(drop);

@@ -106,7 +106,7 @@ pub fn judge_cost([read, written]: [u64; 2], drained: Drained) -> Result<(), Str
     let [to_read, to_write] = [read, written].map(|it| it as f64 / delivered.max(1) as f64);
     let sentence =
         format!("a delivered byte cost {to_read:.1} read and {to_write:.1} written ones");
-    println!("{sentence}");
+    println!("{sentence}; {delivered} bytes took {turns} turns");
     let is_cheap = read <= READ_RATIO_MAX * delivered + SLACK_BYTES
         && written <= WRITTEN_RATIO_MAX * delivered + TURN_BYTES * turns + SLACK_BYTES;
     if is_cheap { Ok(()) } else { Err(sentence) }
