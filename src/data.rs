@@ -274,6 +274,7 @@ fn report_document(report: &Report) -> Value {
     });
     json!({
         "damaged": damage_documents(&report.damages),
+        "warnings": damage_documents(&report.warnings),
         "partitions": partitions.collect::<Vec<_>>(),
     })
 }
@@ -290,6 +291,9 @@ fn report_text(report: &Report) -> String {
     let mut text = String::new();
     for damage in &report.damages {
         text += &format!("{}\n", place(damage));
+    }
+    for Damage { path, what, .. } in &report.warnings {
+        text += &format!("warning: {}: {what}\n", path.display());
     }
     for (number, partition) in report.partitions.iter().enumerate() {
         if !partition.is_whole {

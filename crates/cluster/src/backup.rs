@@ -71,6 +71,7 @@ fn add_report(whole: &mut Report, (split, group): (&Split, u8), of: Result<Repor
         Report::default()
     });
     whole.damages.append(&mut of.damages);
+    whole.warnings.append(&mut of.warnings);
     for partition in split.partitions(group).map(usize::from) {
         match (whole.partitions.get_mut(partition), of.partitions.get(partition)) {
             (Some(whole), Some(of)) => *whole = *of,

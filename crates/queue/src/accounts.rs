@@ -16,6 +16,7 @@ use crate::containers::heap::{Heap, heap};
 use crate::containers::slab::NIL;
 use crate::limits::{COUNT_NS, COUNTED_PER_CALL_MAX};
 use crate::log::blobs::Blob;
+use crate::log::logs::SCHEDULED;
 use crate::log::segment::Segment;
 use crate::log::segments::segment_bytes;
 use crate::log::share::{Bytes, LeaseShare, Share};
@@ -71,9 +72,10 @@ impl Store {
         Ok(held + (own.bytes + messages + leases).memory.saturating_sub(history as u64))
     }
 
-    /// Returns the number of unfinished messages in a queue.
-    pub fn messages_in(&self, id: QueueId) -> Result<u64, Rejection> {
-        Ok(self.catalog.get(id)?.logs.live())
+    /// Returns the number of unfinished messages that a new one with this priority would follow.
+    pub fn messages_ahead(&self, id: QueueId, priority: u8) -> Result<u64, Rejection> {
+        let logs = &self.catalog.get(id)?.logs;
+        Ok((priority.into()..SCHEDULED).filter_map(|it| logs.get(it)).map(|it| it.live).sum())
     }
 
     /// Returns the memory with which a queue detects repeated puts.

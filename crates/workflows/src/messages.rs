@@ -30,6 +30,8 @@ pub const ID_BYTES_MAX: usize = 128;
 pub const CANCELLED: &[u8] = b"the workflow was cancelled";
 /// Instances that may start each other at once, without other work or a delay between them.
 const NESTED_MAX: u32 = 16;
+/// The most urgent priority of a message.
+const PRIORITY_MAX: u8 = 7;
 /// The beginning of the headers with the results of earlier steps.
 const RESULT: &str = "ringway-result-";
 /// Results with fewer bytes than this always get their header.
@@ -104,10 +106,14 @@ pub fn payload(
 }
 
 /// Returns the message for a task that is due. Fails with the reason why there can be none.
+///
+/// While `lacks_room`, a later step passes the first steps that wait in its queue. Their results
+/// would only need more room, and it is the ends of instances that give room back.
 pub fn message(
     (definition, instance): (&Definition, &Instance),
     (id, flow): (&str, &str),
     (at, task): (usize, usize),
+    lacks_room: bool,
     lists: &mut Lists,
 ) -> Result<Outgoing, String> {
     let Some(step) = definition.steps.get(at) else {
@@ -141,7 +147,13 @@ pub fn message(
             .into_iter()
             .filter_map(|(name, value)| Some(Attribute::Header { name, value: value? })),
     );
-    attributes.extend((*priority > 0).then_some(Attribute::Priority(*priority)));
+    let is_before = |it: &Step| it.after.is_empty() && it.work.queue() == step.work.queue();
+    let passes = lacks_room
+        && child.is_none()
+        && !step.after.is_empty()
+        && definition.steps.iter().any(is_before);
+    let priority = (priority + u8::from(passes)).min(PRIORITY_MAX);
+    attributes.extend((priority > 0).then_some(Attribute::Priority(priority)));
     let bytes = |attribute: &Attribute<'_>| match attribute {
         Attribute::Header { name, value } => HEADER_BYTES + name.len() + value.len(),
         _ => ATTRIBUTE_BYTES + 1,

@@ -210,6 +210,8 @@ pub struct Workflow {
     pub record: Option<Rc<[u8]>>,
     /// Whether all hosts can read the [`Origin`] of an instance. Otherwise instances have none.
     pub stores_origins: bool,
+    /// Whether the server is short of memory or disk, so that running instances should end first.
+    pub lacks_room: bool,
     versions: BTreeMap<u32, Version>,
     instances: BTreeMap<Rc<str>, Instance>,
     /// The finished ones among them by their times: those that cannot be packed, and the others.

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::{File, hard_link};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -28,17 +28,18 @@ use super::checkpoint::Checkpoint;
 use super::entries::{Entries, read_part};
 use super::extent::DataFile;
 use super::folder::{
-    Folder, SETTINGS, SUFFIX, StoredFile, create, names, read_header, sync_folder,
+    CHECKPOINT_COPY, Folder, SETTINGS, SUFFIX, StoredFile, create, names, read_header, sync_folder,
 };
 use super::format::{
     ALL, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PARTITIONS_MAX,
 };
-use super::manifest::{ENDS_EARLY, Manifest};
+use super::manifest::{ENDS_EARLY, MANIFEST, Manifest};
 use super::parity::Parity;
 use super::places::Places;
 use super::private;
 use super::reading::has_lost_entry;
 use super::replicated::{CHANGES, CLUSTER, DISCARD, VOTE, sections};
+use crate::limits::PARITY_BYTES;
 use crate::queue::cache::Key;
 use crate::queue::{Store, StoreConfig};
 
@@ -82,6 +83,8 @@ pub struct Damage {
 pub struct Report {
     /// All damaged places.
     pub damages: Vec<Damage>,
+    /// Damage in the files that only help a repair. It costs no message.
+    pub warnings: Vec<Damage>,
     /// The recoverable entries of each partition.
     pub partitions: Vec<Recoverable>,
     /// How many of the damages are in old payloads, which do not keep a server from starting.
@@ -220,6 +223,9 @@ impl Snapshot {
         let places = self.checkpoint.iter().flat_map(|it| &it.places);
         let lost: Vec<_> = places.map(|it| verify(it, &mut report)).collect();
         report.damaged_payloads = report.damages.len() - before;
+        if report.damages.is_empty() {
+            report.warnings = self.check_redundancy();
+        }
         if self.is_of_cluster() {
             return self.check_replica(report);
         }
@@ -250,6 +256,51 @@ impl Snapshot {
         let Ok(checkpoint) = &self.checkpoint else { return Ok(()) };
         let names = Vec::from_iter(self.files.iter().map(|file| file.stored.header.name()));
         self.manifest.check((&self.path, &self.settings), &names, checkpoint).map_err(Damage::from)
+    }
+
+    /// Compares the manifest and the copy of the checkpoint with files that are known to be valid.
+    fn check_redundancy(&self) -> Vec<Damage> {
+        let warning = |name: &str, what: &str| Damage {
+            path: self.path.join(name),
+            offset: 0,
+            what: format!("{what}; the server replaces this file, and no message is lost"),
+        };
+        // A running server may be writing the manifest during one reading.
+        let is_valid = (0..2).any(|_| Manifest::with_settings(&self.path).is_some());
+        let manifest = (!is_valid && self.path.join(MANIFEST).exists())
+            .then(|| warning(MANIFEST, "it is not valid, so a missing log would not be noticed"));
+        let copy = (self.is_copy_true().is_ok_and(|is_true| !is_true))
+            .then(|| warning(CHECKPOINT_COPY, "it is not valid, so a repair could save less"));
+        manifest.into_iter().chain(copy).collect()
+    }
+
+    /// Returns false if the copy or a parity differs from its file. Both may be unfinished, or
+    /// belong to a file that is replaced.
+    fn is_copy_true(&self) -> io::Result<bool> {
+        let original = |header| self.files.iter().find(|it| it.stored.header == header);
+        let parities = Parity::read(&self.path);
+        for parity in &parities {
+            if let Some(original) = original(parity.header)
+                && parity.changes_in(&original.file)?.iter().any(|bits| *bits != 0)
+            {
+                return Ok(false);
+            }
+        }
+        let copy = File::open(self.path.join(CHECKPOINT_COPY))?;
+        let (bytes, mut header) = (copy.metadata()?.len(), [0; FILE_HEADER_BYTES]);
+        copy.read_exact_at(&mut header, 0)?;
+        let Ok(header) = FileHeader::decode(&header) else { return Ok(!parities.is_empty()) };
+        let Some(original) = original(header) else { return Ok(true) };
+        let (mut one, mut other) = (Vec::new(), Vec::new());
+        for at in (0..bytes).step_by(PARITY_BYTES) {
+            let part = (at, (bytes - at).min(PARITY_BYTES as u64));
+            read_part(&copy, part, &mut one)?;
+            read_part(&original.file, part, &mut other)?;
+            if one != other {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn new_store(&self, partition: u16) -> Store {

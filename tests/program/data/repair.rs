@@ -119,6 +119,32 @@ fn messages_survive_the_damage_of_their_queue_in_the_checkpoint() {
     assert_eq!(found[..50], Vec::from_iter((0..50).map(payload)));
 }
 
+#[test]
+fn a_check_warns_of_damage_in_the_files_that_help_a_repair() {
+    let (data, backup) = (Data::new(), Data::new());
+    let server = data.serve(&FLAGS);
+    let client = server.client();
+    let queue = client.declare("jobs", None).expect("declared");
+    (0..100).for_each(|number| _ = client.put(queue, &[payload(number)]).expect("put"));
+    data.kill(server);
+    write_checkpoints(data.path());
+    run(&["data", "backup", text(data.path()), text(backup.path())]).well();
+    for folder in [data.path(), backup.path()] {
+        let check = || run(&["data", "check", text(folder)]).well();
+        assert!(!check().contains("warning"));
+        for (name, at) in
+            [("manifest", 40), ("copy-of-checkpoint", 40), ("copy-of-checkpoint", 150)]
+        {
+            let (path, whole) = (folder.join(name), fs::read(folder.join(name)).expect("written"));
+            let mut bytes = whole.clone();
+            bytes[at] ^= 1;
+            fs::write(&path, bytes).expect("the test's own file");
+            assert!(check().contains(&format!("warning: {}", path.display())), "{name} at {at}");
+            fs::write(&path, whole).expect("the test's own file");
+        }
+    }
+}
+
 /// Returns why a server does not start with a directory, whose check must fail too.
 fn refusal(data: &Data) -> String {
     assert_ne!(run(&["data", "check", text(data.path())]).code, Some(0));

@@ -303,6 +303,26 @@ fn a_disk_that_fills_up_with_ids_stops_only_their_queue() {
 
 #[ignore = "needs namespaces"]
 #[test]
+fn instances_whose_steps_share_a_queue_end_on_a_full_disk() {
+    let data = Data::new();
+    let server = Server::start_as(on_volume(&data, "size=16m"), &["--shards=2", "--spin=0s"]);
+    let client = server.client();
+    let order = client.workflow("order");
+    order.define("[a]\nqueue = 'all'\n[b]\nqueue = 'all'\nafter = ['a']\ninput = 'a'").unwrap();
+    let started = (0..).take_while(|id| order.start(&id.to_string(), &[b'x'; 2_000]).is_ok());
+    let (started, queue) = (started.count(), client.open("all").expect("it has the steps"));
+    assert!(started > 100, "{started}");
+    let one = TakeOptions { messages_max: 1, wait: PATIENCE, ..Default::default() };
+    for step in 0..2 * started {
+        let taken = client.take(queue, &one).expect("taken");
+        assert!(!taken.is_empty(), "step {step} of {started} instances");
+        let finish = || client.finish(&taken, taken.all(), &Outcome::Done(&[b'y'; 3_000]));
+        within("the result has room", PATIENCE, || finish().is_ok());
+    }
+}
+
+#[ignore = "needs namespaces"]
+#[test]
 fn a_disk_that_fills_up_with_instances_lets_them_end() {
     let data = Data::new();
     let server = Server::start_as(on_volume(&data, "size=16m"), &["--shards=2", "--spin=0s"]);

@@ -69,6 +69,24 @@ fn a_renamed_queue_finds_its_letters_and_not_those_of_its_successor() {
 }
 
 #[test]
+fn the_letters_of_a_deleted_queue_share_no_chosen_id_with_the_jobs_of_its_successor() {
+    for target in ["", "--dead-letters failed"] {
+        let server = Server::start(&["--shards=1"]);
+        let (client, declare) = (server.client(), format!("declare jobs --track 1h {target}"));
+        run_all(
+            &server,
+            &format!("declare failed;{declare};put jobs a b c;purge jobs;put jobs old"),
+        );
+        let place = if target.is_empty() { "jobs.dead" } else { "failed" };
+        reject_all(&client, "jobs");
+        wait("the letter has arrived", || messages(&client, place) == 1);
+        run_all(&server, &format!("rm jobs;{declare};redrive jobs"));
+        run_all(&server, &"put jobs new;".repeat(6));
+        assert_eq!(messages(&client, "jobs"), 7, "with `{target}`");
+    }
+}
+
+#[test]
 fn a_letter_that_only_another_group_has_holds_no_key() {
     let server = serve();
     run_all(&server, "declare failed;group create failed audit");

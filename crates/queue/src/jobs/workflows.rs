@@ -305,6 +305,8 @@ impl Store {
             return Default::default();
         };
         let (flow, is_resumed) = (self.catalog.at(slot).name.as_str(), entry.is_resumed);
+        entry.workflow.lacks_room =
+            self.shortage.is_some() || self.segments.changes.journal.is_full();
         let due = entry.act(queue, &mut self.segments, |workflow, changed| {
             let sends = is_resumed.then(|| workflow.take_due(flow, clocks(now), changed));
             (workflow.take_withdrawals(flow, clocks(now)), sends.unwrap_or_default())

@@ -31,6 +31,11 @@ pub(crate) fn count_of(sequence: u64) -> u64 {
     sequence & ((1 << PART_SHIFT) - 1)
 }
 
+/// Returns true if a log that continues at `next` may still give a message this sequence.
+pub(crate) fn is_ahead(sequence: u64, next: u64) -> bool {
+    sequence >= next && sequence >> PART_SHIFT == next >> PART_SHIFT
+}
+
 /// Reverses the order of priorities in a sequence, so that the most urgent messages have the lowest
 /// sequences. Applied twice, it returns the original sequence.
 pub(crate) fn turned(sequence: u64) -> u64 {
@@ -131,6 +136,12 @@ impl Logs {
     /// Returns the sequence of the next message of a log, whether the log exists or not.
     pub fn next_sequence(&self, priority: usize) -> u64 {
         self.get(priority).map_or(first_of(priority) | self.base, Log::next_sequence)
+    }
+
+    /// Returns true if one of these logs may still give a message this sequence.
+    pub fn will_reach(&self, sequence: u64) -> bool {
+        priority_of(sequence) < LOGS
+            && is_ahead(sequence, self.next_sequence(priority_of(sequence)))
     }
 
     /// Returns a log, and creates it if necessary.

@@ -45,7 +45,7 @@ impl Workflow {
     /// Returns messages that are due. `flow` is the name of the workflow's queue.
     pub fn take_due(&mut self, flow: &str, now: Now, record: Recorder<'_>) -> Vec<Send> {
         let mut sends = std::mem::take(&mut self.rebuffs);
-        let mut left = MESSAGES_PER_CALL_MAX;
+        let (mut left, lacks_room) = (MESSAGES_PER_CALL_MAX, self.lacks_room);
         while left > 0 {
             let Some(id) = self.due.first().cloned() else { break };
             self.change(&id, now, record, |turn| {
@@ -55,7 +55,7 @@ impl Workflow {
                 left -= due.len();
                 let mut lists = Lists::default();
                 for place in due {
-                    match turn.send((&id, flow), place, &mut lists) {
+                    match turn.send((&id, flow), place, lacks_room, &mut lists) {
                         Ok(send) => sends.extend(send),
                         Err(why) => turn.give_up(place, why.as_bytes()),
                     }
@@ -145,6 +145,7 @@ impl Turn<'_> {
         &mut self,
         (id, flow): (&Rc<str>, &str),
         place: (usize, usize),
+        lacks_room: bool,
         lists: &mut Lists,
     ) -> Result<Option<Send>, String> {
         // An earlier task of this call may have let the instance continue.
@@ -165,7 +166,8 @@ impl Turn<'_> {
             self.finish(place, attempt, &result);
             return Ok(None);
         }
-        let Outgoing { queue, record, is_answer } = message(of, (id, flow), place, lists)?;
+        let Outgoing { queue, record, is_answer } =
+            message(of, (id, flow), place, lacks_room, lists)?;
         self.instance.task(place).progress = Progress::Leaving;
         self.instance.leaving += 1;
         let ticket = Ticket { queue: queue.into(), is_answer, id: id.clone(), place, attempt };

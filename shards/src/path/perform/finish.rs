@@ -324,7 +324,7 @@ impl Performer {
     }
 
     fn put_steps(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
-        if (self.draining || !self.has_room_for_steps(put.queue))
+        if (self.draining || !self.has_room_for_steps(put))
             && let Err(why) = self.may_add_to(put.queue)
             && (why.code != Code::ResourceExhausted || !self.claim_disk_for_steps(put))
         {

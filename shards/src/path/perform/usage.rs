@@ -15,7 +15,7 @@ use crate::shedding::Shed;
 const SHORT_RESULT_BYTES: usize = 4 << 10;
 /// So are steps for a queue that has less than this fraction of the budget.
 const FEW_STEPS_DIVISOR: u64 = 256;
-/// On a full disk, a queue with fewer messages gets steps from the last room.
+/// Steps that follow fewer messages get the last room of the memory and of the disk.
 const FEW_STEPS: u64 = 8;
 
 const TOO_LARGE_BY_NOW: Rejection = Rejection::new(
@@ -55,19 +55,28 @@ impl Performer {
     }
 
     /// Returns true if a queue gets a few steps of such instances although puts are refused.
-    pub(super) fn has_room_for_steps(&self, queue: QueueId) -> bool {
+    pub(super) fn has_room_for_steps(&self, put: &Put<'_>) -> bool {
         let is_small = |bytes| bytes < self.budget_bytes / FEW_STEPS_DIVISOR;
-        self.shed == Shed::Puts
-            && self.not_stored.is_none()
-            && self.stores.get(queue).needed_bytes(queue).is_ok_and(is_small)
+        let is_small = self.stores.get(put.queue).needed_bytes(put.queue).is_ok_and(is_small);
+        self.not_stored.is_none()
+            && match self.shed {
+                Shed::Growth => self.are_urgent(put),
+                Shed::Puts => is_small || self.are_urgent(put),
+                _ => false,
+            }
+    }
+
+    /// Returns true if workers are about to run out of steps with the priority of these.
+    fn are_urgent(&self, steps: &Put<'_>) -> bool {
+        let priority = steps.records.iter().map(|it| it.traits().priority).min().unwrap_or(0);
+        let ahead = self.stores.get(steps.queue).messages_ahead(steps.queue, priority);
+        ahead.is_ok_and(|it| it < FEW_STEPS)
     }
 
     /// Uses room of a full disk for steps, since only these end the instances that have filled it.
     /// A queue whose workers are about to run out of steps goes before dead letters.
     pub(super) fn claim_disk_for_steps(&self, put: &Put<'_>) -> bool {
-        let waiting = self.stores.get(put.queue).messages_in(put.queue);
-        let is_urgent = waiting.is_ok_and(|it| it < FEW_STEPS);
-        self.stores.journal().claim(put.records.as_bytes().len(), is_urgent)
+        self.stores.journal().claim(put.records.as_bytes().len(), self.are_urgent(put))
     }
 
     /// Uses room of a full disk for a result or an error. The last room is not for first steps,

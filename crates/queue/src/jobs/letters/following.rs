@@ -9,10 +9,12 @@ use super::{REPLACED, jobs_of};
 use crate::clock::Now;
 use crate::limits::MOVED_LETTER_KEPT_MS;
 use crate::log::changes::job::{Job, PENDING};
+use crate::log::changes::reservations::{RESERVED, SKIPPED_MAX};
 use crate::log::dead_letter::Death;
+use crate::log::logs::{count_of, priority_of};
 use crate::state::control::jobs::noted;
 use crate::state::control::label::Label;
-use crate::state::control::tracking::wall_ms;
+use crate::state::control::tracking::{sequence_in, wall_ms};
 use crate::state::groups::GroupSlot;
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -114,9 +116,11 @@ impl Store {
         let ones = letters.messages_from(&self.segments, from).take(REVIEWED_PER_CALL_MAX);
         let (ones, now) = (Vec::from_iter(ones), changes.now());
         let (queue, changes) = (self.catalog.at_mut(slot), &mut self.segments.changes);
+        let mut chosen = Vec::new();
         for one in &ones {
             let segment = &self.segments.slots[one.segment];
             segment.for_each_traits(*one, |_, traits| {
+                chosen.extend(traits.id().and_then(sequence_in));
                 let Some(id) = traits.id().map(|id| queue.jobs().hash(id)) else { return };
                 let group = queue.jobs().group;
                 let (name, jobs) = (queue.groups.at(group).name().to_owned(), queue.jobs());
@@ -135,6 +139,14 @@ impl Store {
                     );
                 }
             });
+        }
+        // New jobs must not get the ids of these letters. One long skip covers the later ones too.
+        for sequence in chosen.into_iter().filter(|it| count_of(*it) <= SKIPPED_MAX) {
+            if queue.logs.will_reach(sequence) {
+                let log = queue.logs.make(priority_of(sequence));
+                log.skip_to(&mut self.segments, slot, sequence + RESERVED);
+                self.segments.changes.record_skip(slot, sequence + RESERVED);
+            }
         }
         if queue.known_jobs().is_some() {
             let control = queue.control();

@@ -16,13 +16,14 @@ use crate::log::logs::{count_of, first_of, priority_of};
 /// Sequences of a reservation. It is renewed when half of them are left, which is more than a
 /// batch and a segment hold. A restart skips the rest: 52 bits suffice for millions of restarts.
 pub(crate) const RESERVED: u64 = 1 << 28;
-/// The highest count that the clock can cause, so that a wrong clock leaves enough sequences.
-const BY_CLOCK_MAX: u64 = 3 << 50;
+/// The highest count that the clock or the id of a letter can cause. A wrong one still leaves
+/// enough sequences.
+pub(crate) const SKIPPED_MAX: u64 = 3 << 50;
 
 /// Returns the count at which a queue continues, given the next sequence of its restored log.
 pub(crate) fn first_unused(restored: u64, now: Now) -> u64 {
     // Before format 13, hosts reserved nothing, and continued at the time in microseconds.
-    count_of(restored).max(RESERVED).max((now.ns / 1_000).min(BY_CLOCK_MAX))
+    count_of(restored).max(RESERVED).max((now.ns / 1_000).min(SKIPPED_MAX))
 }
 
 impl Changes {

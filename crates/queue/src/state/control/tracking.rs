@@ -14,7 +14,7 @@ use crate::clock::Now;
 use crate::containers::heap::heap;
 use crate::log::changes::job::{Job, PENDING};
 use crate::log::dead_letter::{LastError, Reason, decimal};
-use crate::log::logs::{LOGS, SCHEDULED};
+use crate::log::logs::{LOGS, SCHEDULED, is_ahead};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 use crate::state::ending::Ending;
@@ -302,6 +302,11 @@ pub(crate) fn wall_ms(ms: u64, now: Now) -> u64 {
     now.wall_ms.saturating_add(ms).saturating_sub(now.ms())
 }
 
+/// Returns the sequence from which the server has made an id.
+pub(crate) fn sequence_in(id: &[u8]) -> Option<u64> {
+    str::from_utf8(id.strip_prefix(&[CHOSEN])?).ok()?.parse().ok()
+}
+
 /// Notes an error that the server has found.
 pub(crate) fn note_error(jobs: &mut Jobs, segments: &mut Segments, piece: &Piece, error: &str) {
     let (attempt, at_ms) = (piece.deliveries, segments.changes.now().wall_ms);
@@ -345,7 +350,12 @@ impl Claims {
         self.duplicates.clear();
         self.records.clear();
         let is_replay = matches!(putting, Putting::Replayed(_));
-        let ids = records.iter().map(|it| if is_replay { it.id() } else { it.own_id() });
+        // The letter of an earlier queue may have the id that a later message will get.
+        let is_free = |id: &&[u8]| {
+            sequence_in(id).is_none_or(|it| !next.iter().any(|next| is_ahead(it, *next)))
+        };
+        let ids =
+            records.iter().map(|it| if is_replay { it.id().filter(is_free) } else { it.own_id() });
         self.hashes.extend(ids.map(|id| id.map(|id| jobs.hash(id))));
         let chooses = jobs.track_ms > 0 && self.hashes.contains(&None);
         if let Some(log) = scratch.together {
