@@ -279,12 +279,16 @@ func (c *conn) readBody(length int) ([]byte, error) {
 
 // send queues a request when there is room for it. After an error, deliver is not called.
 func (c *conn) send(ctx context.Context, r *request, deliver func(reply)) error {
-	_, err := c.sendNumbered(ctx, r, deliver)
+	_, err := c.enqueue(ctx, r, deliver)
+	c.flush()
 	return err
 }
 
-// sendNumbered is like [conn.send], and returns the number of the request.
-func (c *conn) sendNumbered(ctx context.Context, r *request, deliver func(reply)) (uint32, error) {
+// flush has the queued requests written.
+func (c *conn) flush() { signal(c.wake) }
+
+// enqueue is like [conn.send], but the request may wait for [conn.flush]. It returns its number.
+func (c *conn) enqueue(ctx context.Context, r *request, deliver func(reply)) (uint32, error) {
 	if length := len(r.body) + len(r.tail); length > c.greeting.FrameBytesMax {
 		return 0, refusal(ErrTooLarge, "the request has %d bytes, and a frame at most %d: split it",
 			length, c.greeting.FrameBytesMax)
@@ -294,7 +298,6 @@ func (c *conn) sendNumbered(ctx context.Context, r *request, deliver func(reply)
 	}
 	number := c.queueLocked(r, deliver)
 	c.mu.Unlock()
-	signal(c.wake)
 	return number, nil
 }
 
@@ -319,7 +322,7 @@ func (c *conn) withdraw(number uint32) {
 		c.queueLocked(&request{kind: wire.Ping, class: classWithdrawal, body: body}, func(reply) {})
 	}
 	c.mu.Unlock()
-	signal(c.wake)
+	c.flush()
 }
 
 // lockWithRoom returns with the lock and a slot of the class, or with an error and neither.
@@ -333,6 +336,7 @@ func (c *conn) lockWithRoom(ctx context.Context, class class, impatient bool) er
 		if impatient && !isClosed(c.closed) {
 			return errNoSlot
 		}
+		c.flush() // the caller's own requests may have the slots
 		select {
 		case c.slots[class] <- struct{}{}:
 		case <-c.closed:
@@ -351,6 +355,7 @@ func (c *conn) lockWithRoom(ctx context.Context, class class, impatient bool) er
 		}
 		room := c.room
 		c.mu.Unlock()
+		c.flush()
 		select {
 		case <-room:
 		case <-c.closed:
@@ -367,7 +372,7 @@ func (c *conn) roundTrip(ctx context.Context, r *request) ([]byte, error) {
 	// decided is set by the reply or by the end of the context, whichever comes first.
 	var decided atomic.Bool
 	replies, abandoned := make(chan reply, 1), r.abandoned
-	number, err := c.sendNumbered(ctx, r, func(answer reply) {
+	number, err := c.enqueue(ctx, r, func(answer reply) {
 		if !decided.Swap(true) {
 			replies <- answer
 		} else if abandoned != nil && answer.err == nil {
@@ -377,6 +382,7 @@ func (c *conn) roundTrip(ctx context.Context, r *request) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.flush()
 	var answer reply
 	select {
 	case answer = <-replies:

@@ -192,13 +192,18 @@ func (d *Delivery) spans(indices []int) (spans []span, err error) {
 		if err := d.checkIndex(index); err != nil {
 			return nil, err
 		}
-		if last := len(spans) - 1; last >= 0 && spans[last].first+spans[last].count == index {
-			spans[last].count++
-		} else {
-			spans = append(spans, span{index, 1})
-		}
+		spans = appendIndex(spans, index)
 	}
 	return spans, nil
+}
+
+// appendIndex adds an index that is higher than all earlier ones.
+func appendIndex(spans []span, index int) []span {
+	if last := len(spans) - 1; last >= 0 && spans[last].first+spans[last].count == index {
+		spans[last].count++
+		return spans
+	}
+	return append(spans, span{index, 1})
 }
 
 func (d *Delivery) checkIndex(index int) error {

@@ -1,6 +1,7 @@
 package ringway
 
 import (
+	"context"
 	"time"
 
 	"ringway/internal/wire"
@@ -29,4 +30,11 @@ func (s *Subscription) Waiting() int {
 	s.feed.mu.Lock()
 	defer s.feed.mu.Unlock()
 	return s.feed.messages
+}
+
+// LoseLease returns a running job to its queue, without the knowledge of its pool.
+func (j *Job) LoseLease(ctx context.Context) error {
+	held := j.run.currentLease()
+	_, err := held.delivery.release(ctx, held.index, 1)
+	return err
 }

@@ -76,6 +76,9 @@ func parseAsEach(t *testing.T, body []byte) {
 		t.Fatalf("%x has no part", body)
 	}
 	wire.ParseGroups(body)
+	if settled, err := wire.ParseSettled(body); err == nil {
+		settled.Has(1)
+	}
 	parseSettlement(body, nil)
 	var messages []Record
 	if d, err := parseDelivery(nil, 1, body); err == nil {

@@ -2,6 +2,7 @@ package ringway_test
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"flag"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 
 	"ringway"
 	"ringway/internal/servertest"
+	"ringway/internal/wire"
 )
 
 // shared is the server of the examples, and of all tests that neither stop nor configure theirs.
@@ -277,7 +279,10 @@ type socket struct {
 	net.Conn
 	address string
 	deaf    atomic.Bool
+	mute    atomic.Bool
 	written atomic.Int64
+	// requests counts the frames of each kind, unless they are encrypted.
+	requests [256]atomic.Int64
 }
 
 func (n *network) option() ringway.Option {
@@ -309,6 +314,14 @@ func (n *network) each(visit func(*socket)) {
 // deafen loses all further replies on the connections that exist.
 func (n *network) deafen() { n.each(func(s *socket) { s.deaf.Store(true) }) }
 
+// mute loses all further requests on the connections that exist.
+func (n *network) mute() { n.each(func(s *socket) { s.mute.Store(true) }) }
+
+func (n *network) requests(kind wire.Kind) (count int64) {
+	n.each(func(s *socket) { count += s.requests[kind].Load() })
+	return count
+}
+
 func (n *network) cut() { n.each(func(s *socket) { s.Close() }) }
 
 func (s *socket) Read(into []byte) (int, error) {
@@ -323,5 +336,12 @@ func (s *socket) Read(into []byte) (int, error) {
 
 func (s *socket) Write(bytes []byte) (int, error) {
 	s.written.Add(int64(len(bytes)))
+	for rest := bytes; len(rest) >= wire.HeaderBytes; { // the client writes whole frames
+		s.requests[rest[4]].Add(1)
+		rest = rest[min(wire.HeaderBytes+int(binary.LittleEndian.Uint32(rest)), len(rest)):]
+	}
+	if s.mute.Load() {
+		return len(bytes), nil
+	}
 	return s.Conn.Write(bytes)
 }

@@ -11,8 +11,9 @@ import (
 )
 
 // pool is the state of one call of [Queue.Work]. It has credit for one job for each worker, so it
-// fetches nothing in advance. The goroutine of Work subscribes and sets the credit; each job has a
-// goroutine of its own (pool_run.go).
+// fetches nothing in advance. The goroutine of Work subscribes and sets the credit. Runners
+// (pool_runner.go) take each job through its run (pool_run.go), and one more goroutine sends the
+// outcomes (pool_settle.go).
 type pool struct {
 	queue    *Queue
 	handler  Handler
@@ -26,8 +27,10 @@ type pool struct {
 	stopRequests           context.CancelFunc
 	release                func()
 	goroutines             sync.WaitGroup
-	// idle has the numbers of the workers without a job.
-	idle chan int
+	// values has the values of the context of Work, and never ends.
+	values context.Context
+	// concluded is signalled when unsent gets its first entry.
+	concluded chan struct{}
 	// changed is signalled when the credit may have to change, or the last active run has ended.
 	changed chan struct{}
 
@@ -35,11 +38,15 @@ type pool struct {
 	// feed is nil between two subscriptions.
 	feed *feed
 	// announced has the partitions in which the feed has begun a job.
-	announced map[uint64]bool
+	announced [256]bool
 	// runs has each job from its delivery until the server has its outcome.
 	runs map[identity]*run
-	// active counts the goroutines of runs.
-	active int
+	// active counts the runs that are neither kept nor over. A drain waits for them.
+	active  int
+	runners runners
+	// unsent and inFlight have the outcomes that [pool.sendOutcomes] is in charge of.
+	unsent   []ending
+	inFlight map[*settling]struct{}
 	// kept has the runs whose outcome waits for another delivery, oldest first.
 	kept      []*run
 	keptBytes int
@@ -47,6 +54,10 @@ type pool struct {
 	detachedKeys map[string]*run
 	cancelling   map[identity]bool
 	workers      []worker
+	// idle has the numbers of the workers without a job. A handler runs only with one of them.
+	idle []int
+	// vacated exists if runs wait for a worker, and is closed when one becomes idle.
+	vacated chan struct{}
 	// unstored counts the outcomes that were given up at the end.
 	unstored   int
 	complained map[string]time.Time
@@ -59,20 +70,21 @@ func newPool(ctx context.Context, q *Queue, workers int, handler Handler, s work
 	p := &pool{
 		queue: q, handler: handler, settings: s,
 		logger: q.client.config.logger.With("queue", q.name),
-		idle:   make(chan int, workers), changed: make(chan struct{}, 1),
+		values: context.WithoutCancel(ctx), inFlight: map[*settling]struct{}{},
+		changed: make(chan struct{}, 1), concluded: make(chan struct{}, 1),
 		runs: map[identity]*run{}, detachedKeys: map[string]*run{},
 		workers: make([]worker, workers), complained: map[string]time.Time{},
 	}
 	for number := range workers {
-		p.idle <- number
+		p.idle = append(p.idle, workers-1-number)
 	}
 	var stopTaking context.CancelFunc
 	p.taking, stopTaking = context.WithCancel(ctx)
-	p.working, p.stopWorking = context.WithCancelCause(context.WithoutCancel(ctx))
+	p.working, p.stopWorking = context.WithCancelCause(p.values)
 	p.alive, p.stopRequests = context.WithCancel(q.client.ctx)
 	stop := func() {
 		stopTaking()
-		p.stopWorking(ErrClosed)
+		p.stopJobs(ErrClosed)
 		p.stopRequests()
 	}
 	forget := context.AfterFunc(q.client.ctx, stop)
@@ -85,7 +97,23 @@ func newPool(ctx context.Context, q *Queue, workers int, handler Handler, s work
 
 func (p *pool) close() {
 	p.release()
+	p.mu.Lock()
+	p.runners.dismiss(len(p.runners.resting))
+	p.mu.Unlock()
 	p.goroutines.Wait()
+}
+
+// stopJobs ends the contexts of all handlers, also of those that begin later.
+func (p *pool) stopJobs(cause error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stopWorking(cause)
+	for _, w := range p.workers {
+		if w.run != nil {
+			w.run.cancel(cause)
+		}
+	}
+	signal(p.changed)
 }
 
 func (p *pool) spawn(run func()) {
@@ -143,7 +171,7 @@ func (p *pool) subscribe(credit int) (*feed, error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.feed, p.announced = f, map[uint64]bool{}
+	p.feed, p.announced = f, [256]bool{}
 	return f, nil
 }
 
@@ -175,10 +203,15 @@ func (p *pool) acceptAll(f *feed) error {
 		if d == nil {
 			return err
 		}
-		p.mu.Lock()
-		for index := range d.Messages {
-			p.acceptLocked(&lease{delivery: d, index: index, feed: f, renewed: time.Now()})
+		arrived := make([]*run, len(d.Messages))
+		for index := range arrived {
+			arrived[index] = p.newRun(f, d, index)
 		}
+		p.mu.Lock()
+		for _, r := range arrived {
+			p.acceptLocked(r)
+		}
+		p.wakeRunnerLocked()
 		p.mu.Unlock()
 	}
 }
@@ -216,8 +249,8 @@ func (p *pool) detach(f *feed) {
 		if held := r.lease; held.feed == f && r.stage != stageKept {
 			held.unused = make(chan struct{})
 			p.spawn(func() { p.renew(r, held) })
-			if r.key != "" && r.stage == stageRunning {
-				p.detachedKeys[r.key] = r
+			if r.stage == stageRunning {
+				r.detachKeyLocked()
 			}
 		}
 	}
@@ -277,10 +310,7 @@ func (p *pool) watchUnleased(r *run, held *lease) {
 
 // drain waits for the running jobs and their outcomes, and ends the subscription.
 func (p *pool) drain() error {
-	timeout := time.AfterFunc(p.settings.drainTimeout, func() {
-		p.stopWorking(ErrDrainTimeout)
-		signal(p.changed)
-	})
+	timeout := time.AfterFunc(p.settings.drainTimeout, func() { p.stopJobs(ErrDrainTimeout) })
 	defer timeout.Stop()
 	f, _ := p.state()
 	// The server would take a job for begun that it delivers after the last look at the feed.
@@ -300,7 +330,7 @@ func (p *pool) drain() error {
 		if _, active := p.state(); active == 0 {
 			break
 		}
-		if giveUp == nil && p.working.Err() != nil && len(p.idle) == cap(p.idle) {
+		if giveUp == nil && p.working.Err() != nil && p.isIdle() {
 			giveUp = time.After(settleTimeout)
 		}
 		select {
@@ -322,6 +352,12 @@ func (p *pool) state() (f *feed, active int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.feed, p.active
+}
+
+func (p *pool) isIdle() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.idle) == len(p.workers)
 }
 
 func (p *pool) drainError() error {

@@ -16,10 +16,10 @@ type worker struct {
 	jobs, done, errors uint64
 }
 
-func (w *worker) note(o outcome) {
+func (w *worker) note(kind uint8) {
 	w.run = nil
 	w.jobs++
-	switch o.kind {
+	switch kind {
 	case outcomeDone:
 		w.done++
 	case outcomeFailed:
@@ -58,6 +58,7 @@ func (p *pool) tendRuns() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.trimKeptLocked()
+	p.runners.dismiss(len(p.runners.resting) / 2) // so the stacks of a burst are freed
 	for _, r := range p.runs {
 		held := r.lease
 		if r.stage == stageRunning && !held.announced && time.Since(r.since) >= reportEvery/4 {

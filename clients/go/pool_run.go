@@ -31,16 +31,28 @@ type run struct {
 	key string
 	// attemptsMax is the limit of the pool, or 0 if the job has its own.
 	attemptsMax int
-	// ended is closed when the handler has returned.
-	ended chan struct{}
+	hasCaller   bool
+	// first is the lease with which it has arrived. It and job are allocated with the run.
+	first lease
+	job   Job
+	// earlier is closed when another job with the same key has ended. It is usually nil.
+	earlier <-chan struct{}
+	// mayBeLast is true if this attempt can be the last one.
+	mayBeLast bool
+	// isAcked is true if an ack has the effect of its outcome.
+	isAcked bool
 
 	// These fields need the lock of the pool.
 	lease *lease
 	stage stage
+	// worker is the number of its place in the pool, or -1.
+	worker int
 	// since is when it began to run, or to be kept.
 	since   time.Time
 	cancel  context.CancelCauseFunc
 	outcome outcome
+	// ended exists if other runs may wait for the handler, and is closed when that has returned.
+	ended chan struct{}
 }
 
 // lease is one delivery of a job. Its last three fields need the lock of the pool.
@@ -70,47 +82,58 @@ func (r *run) currentLease() *lease {
 	return r.lease
 }
 
-// acceptLocked starts a run for a delivered job, or gives its lease to an earlier run.
-func (p *pool) acceptLocked(held *lease) {
-	m := held.record()
-	id := identity{held.delivery.queueID, m.Sequence}
-	if r := p.runs[id]; r != nil {
+func (p *pool) newRun(f *feed, d *Delivery, index int) *run {
+	m := &d.Messages[index]
+	r := &run{pool: p, id: identity{d.queueID, m.Sequence}, worker: -1}
+	r.first = lease{delivery: d, index: index, feed: f, renewed: d.pushed}
+	r.lease, r.job = &r.first, Job{Record: *m, run: r}
+	r.attemptsMax = p.settings.attemptsMax
+	r.mayBeLast = r.attemptsMax == 1 || p.queue.found.Load().DeliveriesMax == 1
+	if m.more != nil {
+		if r.key = m.Key(); r.key == "" {
+			r.key = m.Session()
+		}
+		if limit, own := m.lookUp(headerAttempts); own {
+			r.attemptsMax, r.mayBeLast = 0, len(limit) != 1 || limit[0] == '1'
+		}
+		_, r.hasCaller = m.lookUp(headerReplyTo)
+	}
+	r.mayBeLast = r.mayBeLast || m.Deliveries > 1
+	return r
+}
+
+// acceptLocked makes a new run ready, or gives its lease to an earlier run of the same job.
+func (p *pool) acceptLocked(arrived *run) {
+	if r := p.runs[arrived.id]; r != nil {
 		r.lease.stopRenewals()
 		signal(p.changed)
 		if r.stage == stageRunning || r.stage > stageRunning && r.outcome.isFinal() {
-			if r.lease = held; r.stage == stageKept {
+			if r.lease = arrived.lease; r.stage == stageKept {
 				p.unkeepLocked(slices.Index(p.kept, r))
 				r.stage = stageSettling
-				p.activateLocked(r.settle)
+				p.active++
+				r.offerLocked()
 			}
 			return
 		}
 	}
-	r := &run{pool: p, id: id, key: m.Key(), lease: held, ended: make(chan struct{})}
-	if r.key == "" {
-		r.key = m.Session()
+	if earlier := p.detachedKeys[arrived.key]; earlier != nil {
+		arrived.earlier = earlier.ended
 	}
-	if _, own := m.lookUp(headerAttempts); !own {
-		r.attemptsMax = p.settings.attemptsMax
-	}
-	p.runs[id] = r
-	earlier := p.detachedKeys[r.key]
-	p.activateLocked(func() { r.work(held, earlier) })
+	p.runs[arrived.id] = arrived
+	p.active++
+	p.runners.ready = append(p.runners.ready, arrived)
 }
 
-// activateLocked starts the goroutine of a run, which a drain waits for.
-func (p *pool) activateLocked(work func()) {
-	p.active++
-	p.spawn(func() {
-		defer func() {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			if p.active--; p.active == 0 && p.taking.Err() != nil {
-				signal(p.changed)
-			}
-		}()
-		work()
-	})
+// detachKeyLocked lets later jobs with the key of a running one wait for it.
+func (r *run) detachKeyLocked() {
+	if r.key == "" {
+		return
+	}
+	if r.ended == nil {
+		r.ended = make(chan struct{})
+	}
+	r.pool.detachedKeys[r.key] = r
 }
 
 // forgetLocked ends a run.
@@ -120,60 +143,87 @@ func (r *run) forgetLocked() {
 	if p.runs[r.id] == r {
 		delete(p.runs, r.id)
 	}
-	if r.stage == stageHeld || r.lease.feed != p.feed {
+	p.active--
+	if r.stage == stageHeld || r.lease.feed != p.feed || p.active == 0 && p.taking.Err() != nil {
 		signal(p.changed)
 	}
 }
 
-// work is the whole life of a run. earlier is a job with the same key that may still be running.
-func (r *run) work(held *lease, earlier *run) {
-	p, job := r.pool, &Job{Record: *held.record(), run: r}
-	if held.delivery.hasLong {
-		err := held.delivery.load(p.taking, &job.Record)
-		if _, refused := err.(*RefusedError); refused {
-			r.conclude(-1, newOutcome(nil, fmt.Errorf("the payload cannot be read: %w", err)))
-			return
-		} else if err != nil {
-			r.giveBack(held)
-			return
-		}
+// startAtOnceLocked returns the context for the handler, or nil if the job needs [run.prepare].
+func (r *run) startAtOnceLocked() context.Context {
+	p, d := r.pool, r.first.delivery
+	if d.hasLong || r.earlier != nil || r.needsConsentLocked() || p.taking.Err() != nil ||
+		!r.occupyLocked() {
+		return nil
 	}
-	number, waited := r.awaitTurn(earlier)
-	if number < 0 {
-		r.giveBack(held)
-		return
+	return r.startLocked(d.pushed)
+}
+
+// prepare waits until the job may begin, and returns the context for its handler. It returns nil
+// if it has disposed of the job in another way.
+func (r *run) prepare() (ctx context.Context) {
+	p := r.pool
+	var err error
+	if d := r.first.delivery; d.hasLong {
+		err = d.load(p.taking, &r.job.Record)
 	}
-	ctx, cancel := context.WithCancelCause(p.working)
-	defer cancel(nil)
-	if !r.begin(held, waited) || !r.start(number, cancel) {
-		p.idle <- number
-		r.giveBack(held)
-		return
+	if _, refused := err.(*RefusedError); refused {
+		r.conclude(newOutcome(nil, fmt.Errorf("the payload cannot be read: %w", err)))
+		return nil
 	}
-	failure := errors.New("the handler has called runtime.Goexit")
+	mayBegin := err == nil
+	if mayBegin {
+		hasWorker, waited := r.awaitTurn()
+		mayBegin = hasWorker && r.begin(waited)
+	}
+	p.mu.Lock()
+	if mayBegin {
+		ctx = r.startLocked(time.Now())
+	}
+	if ctx == nil {
+		r.vacateLocked()
+	}
+	p.mu.Unlock()
+	if ctx == nil {
+		r.giveBack()
+	}
+	return ctx
+}
+
+var errGoexit = errors.New("the handler has called runtime.Goexit")
+
+// handle runs the handler, and concludes the job however that ends.
+func (r *run) handle(ctx context.Context) {
+	failure := errGoexit
 	defer func() {
 		if value := recover(); value != nil {
 			stack := debug.Stack()
 			failure = &panicError{value, stack}
-			p.logger.Error("ringway: a handler has panicked",
+			r.pool.logger.Error("ringway: a handler has panicked",
 				"sequence", r.id.sequence, "panic", value, "stack", string(stack))
 		}
-		if cause := context.Cause(ctx); cause != nil && errors.Is(failure, context.Canceled) {
-			failure = fmt.Errorf("%w: %w", cause, failure)
-		}
-		o := newOutcome(job.result, failure)
-		drained := context.Cause(ctx) == ErrDrainTimeout
-		if drained && o.kind == outcomeFailed && o.delayMS == delayBackoff {
-			o.delayMS = 1 // the job is not to blame, so another pool continues at once
-		}
-		if err := checkVerdict(failure); err != nil {
-			p.complain("ringway: a job runs again earlier than its handler has asked",
-				"sequence", r.id.sequence, "error", err)
-		}
-		cancel(nil)
-		r.conclude(number, o)
+		r.conclude(r.outcomeOf(ctx, failure))
 	}()
-	failure = p.handler(ctx, job)
+	failure = r.pool.handler(ctx, &r.job)
+}
+
+func (r *run) outcomeOf(ctx context.Context, failure error) outcome {
+	if failure == nil {
+		return newOutcome(r.job.result, nil)
+	}
+	cause := context.Cause(ctx)
+	if cause != nil && errors.Is(failure, context.Canceled) {
+		failure = fmt.Errorf("%w: %w", cause, failure)
+	}
+	o := newOutcome(nil, failure)
+	if cause == ErrDrainTimeout && o.kind == outcomeFailed && o.delayMS == delayBackoff {
+		o.delayMS = 1 // the job is not to blame, so another pool continues at once
+	}
+	if err := checkVerdict(failure); err != nil {
+		r.pool.complain("ringway: a job runs again earlier than its handler has asked",
+			"sequence", r.id.sequence, "error", err)
+	}
+	return o
 }
 
 // panicError has its stack in the format %+v.
@@ -190,46 +240,75 @@ func (e *panicError) Format(to fmt.State, _ rune) {
 	}
 }
 
-// awaitTurn returns the number of a worker, or -1 if the job should return to the queue. A job has
-// to wait only after a lost connection, or just after the credit was lowered.
-func (r *run) awaitTurn(earlier *run) (number int, waited bool) {
-	p := r.pool
-	if earlier == nil {
-		select {
-		case number = <-p.idle:
-			return number, false
-		default:
+// awaitTurn gets a worker, unless the job should return to the queue. A job has to wait only after
+// a lost connection, or just after the credit was lowered.
+func (r *run) awaitTurn() (hasWorker, waited bool) {
+	p, awaited := r.pool, r.earlier
+	var timeout <-chan time.Time
+	for {
+		if awaited != nil {
+			if !waited {
+				timeout, waited = time.After(jobWaitMax), true
+			}
+			select {
+			case <-awaited:
+			case <-timeout:
+				return false, true
+			case <-p.taking.Done():
+				return false, true
+			}
 		}
-	}
-	ctx, cancel := context.WithTimeout(p.taking, jobWaitMax)
-	defer cancel()
-	if earlier != nil {
-		select {
-		case <-earlier.ended:
-		case <-ctx.Done():
-			return -1, true
+		p.mu.Lock()
+		if hasWorker = r.occupyLocked(); !hasWorker && p.vacated == nil {
+			p.vacated = make(chan struct{})
 		}
-	}
-	select {
-	case number = <-p.idle:
-		return number, true
-	case <-ctx.Done():
-		return -1, true
+		awaited = p.vacated
+		p.mu.Unlock()
+		if hasWorker {
+			return true, waited
+		}
 	}
 }
 
-// begin returns true if the job may begin. It asks the server if this attempt can be the last one.
-// The server takes any other job of a lost pool for begun, once it knows the pool's workers.
-func (r *run) begin(held *lease, late bool) bool {
-	p, m, partition := r.pool, held.record(), wire.PartitionOf(held.delivery.lease)
-	mayBeLast := m.Deliveries > 1 || r.attemptsMax == 1 || p.queue.found.Load().DeliveriesMax == 1
-	if limit, own := m.lookUp(headerAttempts); own {
-		mayBeLast = m.Deliveries > 1 || len(limit) != 1 || limit[0] == '1'
+// occupyLocked returns true if the run has a worker now.
+func (r *run) occupyLocked() bool {
+	p := r.pool
+	if last := len(p.idle) - 1; r.worker < 0 && last >= 0 {
+		r.worker, p.idle = p.idle[last], p.idle[:last]
 	}
+	return r.worker >= 0
+}
+
+func (r *run) vacateLocked() {
+	p := r.pool
+	if r.worker < 0 {
+		return
+	}
+	p.idle, r.worker = append(p.idle, r.worker), -1
+	if p.vacated != nil {
+		close(p.vacated)
+		p.vacated = nil
+	}
+	if p.working.Err() != nil {
+		signal(p.changed)
+	}
+}
+
+// needsConsentLocked returns true if the server has to be asked before the job begins. It takes any
+// other job of a lost pool for begun, once it knows the pool's workers.
+func (r *run) needsConsentLocked() bool {
+	p, held := r.pool, &r.first
+	return r.mayBeLast || held.feed != p.feed || isClosed(held.feed.conn.closed) ||
+		!p.announced[wire.PartitionOf(held.delivery.lease)]
+}
+
+// begin returns true if the job may begin.
+func (r *run) begin(late bool) bool {
+	p, held := r.pool, &r.first
 	p.mu.Lock()
-	known := held.feed == p.feed && p.announced[partition] && !isClosed(held.feed.conn.closed)
+	asks := late || r.needsConsentLocked()
 	p.mu.Unlock()
-	if p.taking.Err() != nil || known && !mayBeLast && !late {
+	if p.taking.Err() != nil || !asks {
 		return p.taking.Err() == nil
 	}
 	answer, err := r.announce(p.taking, held, object{"late": late})
@@ -243,7 +322,7 @@ func (r *run) begin(held *lease, late bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if held.announced = answer == "noted"; held.announced && held.feed == p.feed {
-		p.announced[partition] = true
+		p.announced[wire.PartitionOf(held.delivery.lease)] = true
 	}
 	return held.announced
 }
@@ -256,24 +335,27 @@ func (r *run) announce(ctx context.Context, held *lease, fields object) (answer 
 	return answer, err
 }
 
-// start returns false if the job was cancelled or delivered again meanwhile.
-func (r *run) start(number int, cancel context.CancelCauseFunc) bool {
+// startLocked returns the context for the handler, or nil if the job was cancelled or delivered
+// again meanwhile.
+func (r *run) startLocked(now time.Time) (ctx context.Context) {
 	p := r.pool
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	if p.runs[r.id] != r || p.cancelling[r.id] {
-		return false
+		return nil
 	}
-	r.stage, r.since, r.cancel, p.workers[number].run = stageRunning, time.Now(), cancel, r
-	if r.key != "" && r.lease.feed != p.feed {
-		p.detachedKeys[r.key] = r
+	// As a child of p.working it would need that lock twice, so [pool.stopJobs] cancels it.
+	if ctx, r.cancel = context.WithCancelCause(p.values); p.working.Err() != nil {
+		r.cancel(context.Cause(p.working))
 	}
-	return true
+	r.stage, r.since, p.workers[r.worker].run = stageRunning, now, r
+	if r.lease.feed != p.feed {
+		r.detachKeyLocked()
+	}
+	return ctx
 }
 
 // giveBack returns a job that has not begun, so that its delivery does not count.
-func (r *run) giveBack(held *lease) {
-	p := r.pool
+func (r *run) giveBack() {
+	p, held := r.pool, &r.first
 	for {
 		ctx, cancel := context.WithTimeout(p.alive, settleTimeout)
 		_, err := held.delivery.release(ctx, held.index, 1)
@@ -288,110 +370,31 @@ func (r *run) giveBack(held *lease) {
 	r.forgetLocked()
 }
 
-// conclude frees the worker, unless its number is -1, and settles the job.
-func (r *run) conclude(number int, o outcome) {
+// conclude ends the context of the handler, frees the worker, and has the outcome sent.
+func (r *run) conclude(o outcome) {
 	p := r.pool
+	if r.cancel != nil { // only this goroutine changes it
+		r.cancel(nil)
+	}
 	if o.kind == outcomeFailed {
 		o.deliveriesMax = uint32(r.attemptsMax)
-	}
-	p.mu.Lock()
-	r.stage, r.outcome, r.cancel = stageSettling, o, nil
-	if number >= 0 {
-		p.workers[number].note(o)
-		p.idle <- number
-	}
-	if p.detachedKeys[r.key] == r {
-		delete(p.detachedKeys, r.key)
-	}
-	if r.lease.feed != p.feed || p.working.Err() != nil {
-		signal(p.changed)
-	}
-	p.mu.Unlock()
-	close(r.ended)
-	if o.kind == outcomeFailed {
 		p.complain("ringway: a job has failed", "sequence", r.id.sequence, "error", string(o.text))
 	}
-	r.settle()
-}
-
-// settle offers the outcome to the server until that has it, or the lease has ended.
-func (r *run) settle() {
-	p := r.pool
-	for pause := 5 * pauseMin; ; pause = min(2*pause, 2*pauseMax) {
-		p.mu.Lock()
-		held, o := r.lease, r.outcome
-		p.mu.Unlock()
-		if _, hasCaller := held.record().lookUp(headerReplyTo); !hasCaller {
-			o.text = o.text[:min(len(o.text), resultBytesMax)] // the server keeps only the length
-		}
-		settlement, err := held.delivery.finish(p.alive, held.index, o)
-		if r.note(held, settlement, err) {
-			return
-		}
-		p.mu.Lock()
-		next := r.outcome
-		p.mu.Unlock()
-		if o.kind == outcomeDone && next.kind == outcomeFailed {
-			p.complain("ringway: a job has failed",
-				"sequence", r.id.sequence, "error", string(next.text))
-		} else if err != nil && next.kind == o.kind && p.alive.Err() == nil {
-			p.complain("ringway: an outcome waits", "sequence", r.id.sequence, "error", err)
-			sleep(p.alive, pause)
-		}
-	}
-}
-
-// note handles the reply to an outcome. It returns false if the outcome has to be sent again.
-func (r *run) note(held *lease, settlement Settlement, err error) (ended bool) {
-	p := r.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch {
-	case settlement.Settled > 0 || refusedWith(err, ErrNoSuchQueue) || p.runs[r.id] != r:
-	case err != nil && p.alive.Err() != nil:
-		p.unstored++
-	case r.lease != held:
-		return false
-	case err == nil && r.outcome.isFinal():
-		r.keepLocked()
-		return true
-	case err == nil:
-	case r.outcome.kind == outcomeDone && refusedWith(err, ErrTooLarge, ErrForbidden, ErrConflict):
-		r.outcome = newOutcome(nil, Reject(fmt.Errorf("the result cannot be stored: %w", err)))
-		return false
-	case r.outcome.kind == outcomePostponed && refusedWith(err, ErrUnsupported):
-		r.outcome.kind = outcomeFailed // a cluster with older hosts can only retry the job
-		return false
-	default:
-		r.stage = stageHeld
+	r.stage, r.outcome, r.cancel = stageSettling, o, nil
+	if r.worker >= 0 {
+		p.workers[r.worker].note(o.kind)
+		r.vacateLocked()
+	}
+	if r.ended != nil {
+		close(r.ended)
+		if p.detachedKeys[r.key] == r {
+			delete(p.detachedKeys, r.key)
+		}
+	}
+	if r.lease.feed != p.feed {
 		signal(p.changed)
-		return false
 	}
-	r.forgetLocked()
-	return true
-}
-
-// keepLocked keeps the outcome of a job whose lease has ended. The job may also have been settled
-// by a request whose reply was lost, so the outcome may never be needed.
-func (r *run) keepLocked() {
-	p := r.pool
-	r.lease.stopRenewals()
-	r.lease = &lease{} // frees the memory of the delivery
-	r.stage, r.since = stageKept, time.Now()
-	p.kept, p.keptBytes = append(p.kept, r), p.keptBytes+len(r.outcome.text)
-	p.trimKeptLocked()
-	signal(p.changed)
-}
-
-func (p *pool) trimKeptLocked() {
-	for len(p.kept) > keptMax || p.keptBytes > keptBytesMax ||
-		len(p.kept) > 0 && time.Since(p.kept[0].since) > keptAgeMax {
-		delete(p.runs, p.kept[0].id)
-		p.unkeepLocked(0)
-	}
-}
-
-func (p *pool) unkeepLocked(index int) {
-	p.keptBytes -= len(p.kept[index].outcome.text)
-	p.kept = slices.Delete(p.kept, index, index+1)
+	r.offerLocked()
 }

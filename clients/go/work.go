@@ -104,6 +104,7 @@ func (q *Queue) Work(
 	}
 	p := newPool(ctx, q, concurrency, handler, settings)
 	defer p.close()
+	p.spawn(p.sendOutcomes)
 	p.spawn(p.watchCancellations)
 	p.spawn(p.reportRegularly)
 	if err := p.consume(); err != nil {

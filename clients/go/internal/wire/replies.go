@@ -1,5 +1,10 @@
 package wire
 
+import (
+	"cmp"
+	"slices"
+)
+
 // The outcomes of the messages of a put, apart from 0 for stored ones.
 const (
 	OutcomeDuplicate = 1
@@ -69,6 +74,40 @@ func (r *Reader) runs(count, messages uint32) []Run {
 	}
 	r.short = r.short || sum != uint64(messages)
 	return runs
+}
+
+// Settled is the reply to an ack, a nack or a finish.
+type Settled struct {
+	// Count is the number of messages that the request has settled.
+	Count int
+	// ranges has these messages in ascending order, unless they are all that the request has named.
+	ranges []Run
+}
+
+// ParseSettled decodes the reply to an ack, a nack or a finish.
+func ParseSettled(body []byte) (Settled, error) {
+	const verdictSettled = 1
+	r := NewReader(body)
+	s := Settled{Count: int(r.U32())}
+	r.Bytes(8) // the counts of stale and of unknown messages
+	for range r.Count(r.U32(), 12) {
+		if first, count, verdict := r.U32(), r.U32(), r.U32(); verdict == verdictSettled {
+			s.ranges = append(s.ranges, Run{First: uint64(first), Count: int(count)})
+		}
+	}
+	slices.SortFunc(s.ranges, func(a, b Run) int { return cmp.Compare(a.First, b.First) })
+	return s, r.Err()
+}
+
+// Has returns true if a verdict says that the message with this index was settled.
+func (s Settled) Has(index int) bool {
+	_, found := slices.BinarySearchFunc(s.ranges, uint64(index), func(it Run, index uint64) int {
+		if it.First <= index && index-it.First < uint64(it.Count) {
+			return 0
+		}
+		return cmp.Compare(it.First, index)
+	})
+	return found
 }
 
 // Description has the fields of the reply to a describe that the client acts on.
