@@ -17,8 +17,8 @@ type gatherer struct {
 	// waiting has the batches that no sender has taken, oldest first.
 	waiting []*gathered
 	senders int
-	// lastCount and lastBytes are the size of the latest batch, which the next one has room for.
-	lastCount, lastBytes int
+	// lastCount is the size of the latest batch, which the next one has room for.
+	lastCount int
 }
 
 // gathered is a batch of single puts.
@@ -28,6 +28,8 @@ type gathered struct {
 	// ctx ends when all callers have left.
 	ctx    context.Context
 	cancel context.CancelFunc
+	// buffer is the entry of [buffers] that has given the records their memory.
+	buffer *wire.Body
 
 	// These fields need the lock of the gatherer until done is closed.
 	all     records
@@ -129,7 +131,8 @@ func (g *gatherer) join(ctx context.Context, kind batchKind, m *Message) (*gathe
 	if b == nil || b.all.count >= gatherMessagesMax || len(b.all.bytes) >= gatherBytesMax {
 		b = &gathered{gatherer: g, kind: kind, done: make(chan struct{})}
 		b.ctx, b.cancel = context.WithCancel(ctx)
-		b.all.bytes, b.members = make(wire.Body, 0, g.lastBytes), make([]member, 0, g.lastCount)
+		b.buffer = buffers.Get().(*wire.Body)
+		b.all.bytes, b.members = (*b.buffer)[:0], make([]member, 0, g.lastCount+g.lastCount/2)
 		g.waiting = append(g.waiting, b)
 		if needsSender = g.senders < gatherSendersMax; needsSender {
 			g.senders++
@@ -159,6 +162,10 @@ func (q *Queue) sendGathered() {
 				b.err = outcomeUnknown(ErrClosed)
 			}
 		}
+		if b.err == nil { // otherwise the callers may send their records again
+			*b.buffer = b.all.bytes
+			buffers.Put(b.buffer)
+		}
 		b.cancel()
 		close(b.done)
 	}
@@ -174,7 +181,7 @@ func (g *gatherer) next() *gathered {
 	}
 	b := g.waiting[0]
 	g.waiting = slices.Delete(g.waiting, 0, 1)
-	g.lastCount, g.lastBytes = b.all.count, len(b.all.bytes)
+	g.lastCount = b.all.count
 	return b
 }
 
