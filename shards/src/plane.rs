@@ -8,6 +8,7 @@ mod pool;
 mod standby;
 mod waiting;
 
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -341,6 +342,7 @@ impl Starting {
             users: users.table(),
             audit: config.audit.clone(),
             addresses: ports.advertised(config),
+            start: RandomState::new().hash_one(config.first_id_number).max(1),
             heartbeat_ms: config.heartbeat_ms as u32,
             connection_puts_max: config.connection_puts_max,
             proxy: config.proxy.clone(),

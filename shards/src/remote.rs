@@ -256,7 +256,9 @@ fn write_handoff(
             return Some(batch);
         }
         Handoff::Buffer(buffer) => return Some(buffer),
-        Handoff::Connection(_) => unreachable!("connections stay on their host"),
+        Handoff::Connection(_) | Handoff::Moved(_) => {
+            unreachable!("connections stay on their host")
+        }
         Handoff::Gone(peer) => ([1, peer, 0], None),
         Handoff::Forgotten(peer, requests) => ([2, peer, requests.into()], None),
         Handoff::Behind(peer, is_behind) => ([3, peer, is_behind.into()], None),

@@ -366,7 +366,7 @@ impl<W: World> Shard<W> {
 
     /// Retries connections that stalled because a ring to another shard was full, because publishes
     /// had reached their limit for one turn, because the name of a queue was not known, or because
-    /// their queue needed new pages.
+    /// their queue needed new pages. Also passes on those whose greetings ask for another shard.
     fn resume(&mut self) {
         self.operations.end_turn();
         for _ in 0..self.stalled.len() {
@@ -382,6 +382,7 @@ impl<W: World> Shard<W> {
                 Some(Stall::Name(queue)) if self.performer.gate.awaits_name(queue) => {
                     self.stalled.push_back(slot);
                 }
+                Some(Stall::Moving(shard)) => self.move_to(slot, shard),
                 Some(Stall::Pages) if self.waits_for_pages() => self.stalled.push_back(slot),
                 Some(Stall::Handoff(_) | Stall::Scattered | Stall::Name(_) | Stall::Pages) => {
                     self.worked(1);

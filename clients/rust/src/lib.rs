@@ -108,7 +108,7 @@ pub use ringway_jobs::words::{
     LabelledJob, Refusal as ScheduleRefusal, Rule as ScheduleRule, Run as ScheduleRun, Schedule,
     State as JobState, Summary, Watched,
 };
-pub use ringway_protocol::greeting::Welcome;
+pub use ringway_protocol::greeting::{ServerId, Welcome};
 pub use ringway_protocol::record::{CORRELATION, PART, PARTS, REPLY_TO, SESSION};
 pub use ringway_protocol::reply::{Published, PutOutcome, PutRun, Removal, Settlement, Standing};
 pub use ringway_protocol::request::{
@@ -128,6 +128,7 @@ pub use ringway_workflows::words::{
 pub use taken::{Message, Taken};
 pub use wire::inbox::Inbox;
 pub use wire::outbox::{Outbox, Template};
+pub use wire::server::Server;
 pub use wire::socket::Socket;
 pub use workflow::{StartOptions as WorkflowStart, Workflow};
 

@@ -8,13 +8,14 @@ use ringway_protocol::frame::Frame;
 use ringway_protocol::greeting::Welcome;
 
 use crate::address::resolve_url;
-use crate::blocking::socket::{Greeted, Stream, greeted, is_not_now};
+use crate::blocking::socket::{Greeted, Stream, greeted, greeted_on, is_not_now};
 use crate::error::{Error, Loss};
 use crate::options::Options;
 use crate::wire::arrived::goodbye;
 use crate::wire::inbox::Inbox;
 use crate::wire::mux::GOODBYE;
 use crate::wire::outbox::Outbox;
+use crate::wire::server::Server;
 
 /// A connection for programs that send and receive in batches themselves.
 ///
@@ -49,7 +50,7 @@ pub struct Pipeline {
     stream: Stream,
     inbox: Inbox,
     outbox: Outbox,
-    welcome: Welcome,
+    server: Server,
     /// Why the connection has ended, if it has.
     loss: Option<Loss>,
 }
@@ -61,14 +62,39 @@ impl Pipeline {
     /// Connects to `host:port` and greets. This blocks.
     pub fn connect(address: &str, options: &Options) -> Result<Self, Error> {
         let (address, options) = resolve_url(address, options.clone());
-        let Greeted { stream, inbox, welcome, .. } = greeted(&address, &options, None)?;
+        Self::new(greeted(&address, &options, None)?)
+    }
+
+    /// Connects to a shard of the server that another connection has found. Fails if no address
+    /// leads to that shard of that server. This blocks.
+    pub fn connect_to_shard(
+        server: &Server,
+        shard: usize,
+        options: &Options,
+    ) -> Result<Self, Error> {
+        if shard >= server.welcome.shards.len() {
+            return Err(Error::Unusable(format!("the server has no shard {shard}")));
+        }
+        let mut way = server.way_to(shard);
+        if server.id.is_some() && !way.addresses.contains(&server.address) {
+            way.addresses.push(server.address.clone());
+        }
+        Self::new(greeted_on(&way, options)?)
+    }
+
+    fn new(Greeted { stream, inbox, server }: Greeted) -> Result<Self, Error> {
         stream.socket.set_read_timeout(Some(BLOCK)).map_err(|error| Error::Io(error.into()))?;
-        Ok(Self { stream, inbox, outbox: Outbox::default(), welcome, loss: None })
+        Ok(Self { stream, inbox, outbox: Outbox::default(), server, loss: None })
     }
 
     /// The server's limits and the addresses of its shards.
     pub fn welcome(&self) -> &Welcome {
-        &self.welcome
+        &self.server.welcome
+    }
+
+    /// The server that has answered.
+    pub fn server(&self) -> &Server {
+        &self.server
     }
 
     /// The requests that are waiting to be sent.

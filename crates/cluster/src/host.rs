@@ -104,6 +104,10 @@ struct Handle {
     survey: watch::Receiver<Arc<Survey>>,
     cluster: watch::Receiver<ClusterId>,
     clients: Clients,
+    /// The [`proxy::host_number`] of this host.
+    number: u64,
+    /// The address of each shard's host in the layout that this host has begun last.
+    shard_hosts: watch::Receiver<Vec<String>>,
     stands_in: bool,
 }
 
@@ -155,7 +159,10 @@ impl Host {
         let (ailments, ailment) = watch::channel(None);
         let (clusters, cluster) = watch::channel(node.cluster());
         let (surveys, survey) = watch::channel(Arc::default());
+        let (layouts, shard_hosts) = watch::channel(Vec::new());
         let handle = Handle {
+            number: proxy::host_number(&cluster_address),
+            shard_hosts,
             ailment,
             events,
             route,
@@ -167,7 +174,8 @@ impl Host {
         let (accepting, requests) = mpsc::unbounded_channel();
         // Only this thread keeps the privilege that new shards need, so it starts first.
         let of_leader = handle.clone().attach(plane.clone(), &config.gateway);
-        let planes = Planes::new(of_leader, ports.duplicate()?, archive.clone(), accepting);
+        let planes =
+            Planes::new(of_leader, ports.duplicate()?, archive.clone(), accepting, layouts);
         let (handoffs, run_handoffs) = Handoffs::new(&config.credentials, &handle.events)?;
         let nodes = nodes::Nodes::default();
         let (local, orders) = (nodes.add(0), planes.start(handoffs.clone(), nodes.clone())?);
@@ -264,6 +272,18 @@ impl dispatch::Proxy for Handle {
         let survey = Cluster::survey(self);
         let known = survey.status.members.iter().filter(|it| !it.clients.is_empty());
         known.map(|member| member.clients.clone()).collect()
+    }
+
+    fn host(&self) -> u64 {
+        self.number
+    }
+
+    fn via(&self, peer: SocketAddr) -> Option<u64> {
+        self.clients.via(peer)
+    }
+
+    fn shard_hosts(&self) -> Vec<String> {
+        self.shard_hosts.borrow().clone()
     }
 
     fn refusal(&self) -> Option<Rejection> {

@@ -1,4 +1,4 @@
-//! The first exchange: a version, the limits, and where each shard listens.
+//! The first exchange: a version, the limits, which server answers, and how to reach its shards.
 
 use crate::bytes::{Append, Reader, text};
 use crate::code::{Code, Rejection};
@@ -11,8 +11,21 @@ pub const MAGIC: [u8; 4] = *b"RWAY";
 pub const VERSION_MIN: u16 = 1;
 /// The newest version. The reply to a greeting says which shard runs which partition since version
 /// 2, has a [`ClusterId`] since version 3, and the hosts of the cluster since version 5. Servers of
-/// version 4 know patches of options, and waits for jobs and instances.
-pub const VERSION: u16 = 5;
+/// version 4 know patches of options, and waits for jobs and instances. Since version 6, a greeting
+/// can [ask for a shard](stream_for), and the reply has a [`ServerId`].
+pub const VERSION: u16 = 6;
+/// The first version with both of these.
+pub const ONE_PORT_VERSION: u16 = 6;
+
+/// Returns the `stream` in the header of a greeting that asks for a shard, or for any.
+pub fn stream_for(shard: Option<u16>) -> u32 {
+    shard.map_or(0, |shard| u32::from(shard) + 1)
+}
+
+/// Returns the shard for which a greeting with this `stream` asks.
+pub fn wanted_shard(version: u16, stream: u32) -> Option<usize> {
+    (stream as usize).checked_sub(1).filter(|_| version >= ONE_PORT_VERSION)
+}
 
 /// What a client says first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,7 +82,7 @@ impl<'a> Greet<'a> {
         if version >= self.version_min.max(VERSION_MIN) {
             Ok(version)
         } else {
-            Err(Rejection::new(Code::UnsupportedVersion, "this server speaks versions 1 to 5"))
+            Err(Rejection::new(Code::UnsupportedVersion, "this server speaks versions 1 to 6"))
         }
     }
 }
@@ -90,6 +103,24 @@ pub struct Membership {
     pub cluster: Option<ClusterId>,
     /// The addresses at which clients reach the hosts of the cluster, as `host:port`.
     pub hosts: Vec<String>,
+}
+
+/// Identifies the server that answers a greeting.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct ServerId {
+    /// When its data directory was created, in milliseconds since 1970; 0 without one.
+    pub data_ms: u64,
+    /// The host of a cluster whose shard answers; 0 for a single server.
+    pub host: u64,
+    /// The host at which the connection has arrived. A follower passes it on to `host`.
+    pub via: u64,
+    /// A random number that the shards of a host share until they start again.
+    pub start: u64,
+    /// The version of the program.
+    pub program: String,
+    /// For each shard, the address at which clients reach its host; empty for a single server.
+    pub shard_hosts: Vec<String>,
 }
 
 /// What the server answers: everything that a client needs to stay within the limits.
@@ -142,6 +173,11 @@ impl Welcome {
 
     /// Also returns the cluster and its hosts.
     pub fn decode_with_membership(body: &[u8]) -> Result<(Self, Membership), Rejection> {
+        Self::decode_whole(body).map(|(welcome, membership, _)| (welcome, membership))
+    }
+
+    /// Also returns which server has answered, unless the version is too old to say that.
+    pub fn decode_whole(body: &[u8]) -> Result<(Self, Membership, Option<ServerId>), Rejection> {
         let mut reader = Reader::new(body);
         let (version, shard) = (reader.u16()?, reader.u16()?);
         let mut welcome = Self {
@@ -179,8 +215,19 @@ impl Welcome {
         };
         let count = if version >= 5 { reader.u8()? } else { 0 };
         let hosts = read_addresses(&mut reader, count.into())?;
+        let server = match version {
+            ..ONE_PORT_VERSION => None,
+            _ => Some(ServerId {
+                data_ms: reader.u64()?,
+                host: reader.u64()?,
+                via: reader.u64()?,
+                start: reader.u64()?,
+                program: read_addresses(&mut reader, 1)?.concat(),
+                shard_hosts: read_addresses(&mut reader, shards)?,
+            }),
+        };
         reader.end()?;
-        Ok((welcome, Membership { cluster, hosts }))
+        Ok((welcome, Membership { cluster, hosts }, server))
     }
 
     /// Appends the body of the reply to a greeting.
@@ -197,6 +244,11 @@ impl Welcome {
 
     /// Appends the reply of a host that names the others, up to 255 of them.
     pub fn encode_with_membership(&self, membership: &Membership, out: &mut Vec<u8>) {
+        self.encode_whole(membership, &ServerId::default(), out);
+    }
+
+    /// Appends the reply of a server that identifies itself.
+    pub fn encode_whole(&self, membership: &Membership, server: &ServerId, out: &mut Vec<u8>) {
         out.u16s([self.version, self.shard]);
         out.u32s([
             self.frame_bytes_max,
@@ -221,6 +273,15 @@ impl Welcome {
             let count = u8::try_from(membership.hosts.len()).unwrap_or(u8::MAX);
             out.push(count);
             write_addresses(&membership.hosts[..count.into()], out);
+        }
+        if self.version >= ONE_PORT_VERSION {
+            for number in [server.data_ms, server.host, server.via, server.start] {
+                out.extend_from_slice(&number.to_le_bytes());
+            }
+            write_addresses(std::slice::from_ref(&server.program), out);
+            let mut shard_hosts = server.shard_hosts.clone();
+            shard_hosts.resize(self.shards.len(), String::new());
+            write_addresses(&shard_hosts, out);
         }
     }
 }

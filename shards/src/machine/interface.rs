@@ -333,6 +333,9 @@ pub trait World: Disk {
     /// Does not block.
     fn shutdown(&mut self, socket: &Self::Socket);
 
+    /// Prepares a socket without operations for its use by another shard.
+    fn let_go(&mut self, _socket: &mut Self::Socket) {}
+
     /// Closes a socket that has no operation under way.
     fn close(&mut self, socket: Self::Socket);
 

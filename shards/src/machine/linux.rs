@@ -289,6 +289,12 @@ impl World for LinuxWorld {
         let _ = SockRef::from(&socket.descriptor).shutdown(Shutdown::Write);
     }
 
+    fn let_go(&mut self, socket: &mut LinuxSocket) {
+        if let Io::Epoll(epoll) = &mut self.io {
+            epoll.let_go(socket);
+        }
+    }
+
     fn close(&mut self, socket: LinuxSocket) {
         with!(&mut self.io, io => io.close(socket.descriptor));
     }

@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 
 use ringway_protocol::frame::REPLY;
 use ringway_protocol::{Code, HEADER_BYTES, Header, Kind, QueueId, Rejection, frame, reply};
@@ -79,6 +80,9 @@ pub enum Stall {
     Name(QueueId),
     /// Its puts have used up the pages that the shard had prepared.
     Pages,
+    /// Its greeting asks for the shard with this number, which gets the connection as soon as no
+    /// operation refers to it.
+    Moving(usize),
 }
 
 /// A connection to a client, in whatever protocol.
@@ -155,12 +159,25 @@ pub struct Connection<S> {
     pub seat: Option<Seat>,
     /// The address of the peer, if it is needed.
     pub address: Option<IpAddr>,
+    /// The other host of the cluster that has passed the connection on.
+    pub(crate) via: Option<NonZeroU64>,
     /// The requests whose outcomes the audit log waits for.
     pub(crate) trail: Option<Box<Trail>>,
     /// The session, if a gateway serves the connection.
     pub session: Option<SessionOwner>,
     /// The encryption, if the peer speaks TLS.
     pub(crate) encryption: Option<Box<Encryption>>,
+}
+
+/// A connection on its way to the shard for which its greeting asks.
+#[derive(Debug)]
+pub struct Moved<S> {
+    pub(crate) socket: S,
+    /// The greeting, and all that has followed it.
+    pub(crate) received: Vec<u8>,
+    pub(crate) encryption: Option<Box<Encryption>>,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) via: Option<NonZeroU64>,
 }
 
 impl<S> Connection<S> {
@@ -198,6 +215,7 @@ impl<S> Connection<S> {
             granted: None,
             seat: None,
             address: None,
+            via: None,
             trail: None,
             session: None,
             encryption: None,

@@ -18,6 +18,7 @@ use ringway_protocol::{
 };
 use rtrb::{Consumer, Producer, RingBuffer};
 
+use super::connection::Moved;
 use super::perform::Performed;
 use crate::limits::{
     HANDOFF_BATCH_BYTES, HANDOFF_BUFFER_BYTES_MAX, HANDOFF_SLOTS, REMOTE_SLOTS, UNSENT_SIGNALS_MAX,
@@ -81,6 +82,8 @@ pub enum Handoff<S> {
     Settled(LeaseId, u32),
     /// The waits of a peer of the sender with these request numbers, in ascending order, end now.
     Cancelled(u64, Box<[u32]>),
+    /// A connection whose greeting asks for the receiver.
+    Moved(Box<Moved<S>>),
 }
 
 /// Returns the bytes at which a batch is full.

@@ -1,7 +1,9 @@
 //! Accepts connections. Each one is assigned to a shard, or refused with a reason.
 //!
 //! Shard 0 accepts connections at the plane's shared address and distributes them over all shards
-//! in turn. Every shard also accepts connections at its own address, and serves them itself.
+//! in turn. Every shard also accepts connections at its own address, and serves them itself. A
+//! greeting can then ask for another shard. That is the only moment at which a connection moves,
+//! since it has no requests, subscriptions or replies yet.
 //!
 //! Each accept operation accepts one connection. So a turn gets few new connections, however many
 //! clients connect. The remaining connections wait in the kernel's backlog, as they do while a
@@ -15,7 +17,7 @@ use ringway_protocol::{Code, Rejection};
 use super::{Life, Shard};
 use crate::gateway::TOO_FAST;
 use crate::limits::{ACCEPT_BACKOFF_NS, CONNECTIONS_SPARED, TOLD_OF_MEMORY_MAX, TURNED_AWAY_MAX};
-use crate::path::connection::{Connection, ConnectionTimer, Watch};
+use crate::path::connection::{Connection, ConnectionTimer, Moved, Receiving, Sending, Watch};
 use crate::path::handoff::Handoff;
 use crate::path::perform::DRAINING;
 use crate::queue::TokenBucket;
@@ -167,6 +169,37 @@ impl<W: World> Shard<W> {
         match self.reason_to_refuse() {
             Some(why) => self.refuse_socket(socket, why),
             None => _ = self.begin(socket),
+        }
+    }
+
+    /// Passes a connection to the shard for which its greeting asks. If the kernel still refers to
+    /// it, the next turn tries again.
+    pub(super) fn move_to(&mut self, slot: u32, shard: usize) {
+        let Some(connection) = self.connections.at(slot) else { return };
+        let is_quiet = matches!(connection.receiving, Receiving::Idle | Receiving::PeerEnded)
+            && connection.sending == Sending::Idle;
+        if !is_quiet {
+            return self.stalled.push_back(slot);
+        }
+        let Connection { mut socket, inbox, encryption, address, via, .. } =
+            self.connections.remove(slot).expect("it was there just now");
+        self.world.let_go(&mut socket);
+        let moved = Moved { socket, received: inbox.bytes, encryption, address, via };
+        self.handoffs.signal(shard, Handoff::Moved(Box::new(moved)));
+        self.performer.stats().connections.set(self.connections.len() as u64);
+        self.worked(1);
+    }
+
+    /// Serves the greeting of a connection that another shard has admitted.
+    pub(super) fn take_over(&mut self, moved: Moved<W::Socket>) {
+        let Moved { socket, received, encryption, address, via } = moved;
+        let mut connection = Connection { encryption, address, via, ..Connection::new(socket) };
+        connection.inbox.bytes = received;
+        let slot = self.connections.insert(connection);
+        self.performer.stats().connections.set(self.connections.len() as u64);
+        match self.life {
+            Life::Serving | Life::Draining => self.serve_kept(slot),
+            Life::Stopping | Life::Stopped => self.turn_away(slot, DRAINING),
         }
     }
 

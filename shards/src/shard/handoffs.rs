@@ -56,6 +56,7 @@ impl<W: World> Shard<W> {
             }
             Handoff::Buffer(buffer) => self.handoffs.keep(shard, buffer),
             Handoff::Connection(socket) => self.take_on(socket),
+            Handoff::Moved(moved) => self.take_over(*moved),
             Handoff::Gone(peer) => self.forget_asker(shard, peer),
             Handoff::Spared(peer) => {
                 self.performer.stores.spare(shard as u8, peer, self.performer.now)

@@ -49,6 +49,10 @@ impl<S> Connection<S> {
             let client = config.reception.client(world.peer_address(&self.socket));
             self.address = client.map(|address| address.ip());
         }
+        if let Some(proxy) = config.reception.proxy.as_ref().filter(|_| !is_text(first)) {
+            self.via =
+                world.peer_address(&self.socket).and_then(|it| proxy.via(it)?.try_into().ok());
+        }
         let lacks_encryption = config.certificates.is_some() && self.encryption.is_none();
         if lacks_encryption
             && is_handshake(first)

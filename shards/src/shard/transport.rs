@@ -254,6 +254,10 @@ impl<W: World> Shard<W> {
             Some(Stall::Handoff(_) | Stall::Scattered | Stall::Name(_) | Stall::Pages) => {
                 self.stalled.push_back(slot);
             }
+            Some(Stall::Moving(_)) => {
+                self.stalled.push_back(slot);
+                self.pause(slot);
+            }
             _ if !connection.inbox.is_empty() => self.watch_frame(slot),
             _ => {}
         }

@@ -8,7 +8,7 @@ mod handoff;
 
 use std::sync::{Arc, LazyLock};
 
-use ringway_shards::path::perform;
+use ringway_shards::path::{connection, perform};
 
 use self::handoff::{Handoff, Handoffs};
 use crate::machine::atomics::yield_now;

@@ -70,9 +70,10 @@ fn a_renamed_queue_finds_its_letters_and_not_those_of_its_successor() {
 
 #[test]
 fn the_letters_of_a_deleted_queue_share_no_chosen_id_with_the_jobs_of_its_successor() {
-    for target in ["", "--dead-letters failed"] {
+    for target in ["", "failed"] {
         let server = Server::start(&["--shards=1"]);
-        let (client, declare) = (server.client(), format!("declare jobs --track 1h {target}"));
+        let (client, declare) =
+            (server.client(), format!("declare jobs --track 1h --dead-letters={target}"));
         run_all(
             &server,
             &format!("declare failed;{declare};put jobs a b c;purge jobs;put jobs old"),

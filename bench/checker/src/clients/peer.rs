@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ringway_protocol::greeting::Greet;
+use ringway_protocol::greeting::{Greet, stream_for};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::request::{Browse, WITHDRAWN_MAX, encode_withdrawal};
 use ringway_protocol::{Code, Frame, GroupId, HEADER_BYTES, Header, Reply, Request, Split, frame};
@@ -151,12 +151,26 @@ impl Peer {
     /// Connects to a listener and sends the greeting. Returns `None` if that is not possible now,
     /// for example because the listener's backlog is full.
     pub fn connect(listener: usize, outside: &mut Outside<'_>) -> Option<Self> {
+        Self::connect_to(listener, None, outside)
+    }
+
+    /// Like [`Peer::connect`], with a greeting that may ask for a shard.
+    pub fn connect_to(
+        listener: usize,
+        shard: Option<u16>,
+        outside: &mut Outside<'_>,
+    ) -> Option<Self> {
         let connection = outside.network.connect(listener)?;
         *outside.connections += 1;
         let mut peer = Self { connection, name: *outside.connections, ..Self::default() };
         let token = outside.network.token().to_vec();
         let greeting = Request::Greet(Greet::new(&token));
-        Server { peer: &mut peer, outside }.ask(Asked::Greet, Ask::Other, 0, &greeting);
+        Server { peer: &mut peer, outside }.ask(
+            Asked::Greet,
+            Ask::Other,
+            stream_for(shard),
+            &greeting,
+        );
         Some(peer)
     }
 

@@ -200,7 +200,10 @@ impl Worker {
         let shared = self.shards;
         let listener =
             if self.conduct.shard_aware { self.chance.below(self.shards) } else { shared };
-        self.peer = Peer::connect(listener, outside);
+        // One of the shards that it may ask for does not exist.
+        let asks = self.habits.is_some_and(|habits| habits.asks_for_shards);
+        let shard = asks.then(|| self.chance.below(self.shards + 1) as u16);
+        self.peer = Peer::connect_to(listener, shard, outside);
         if self.peer.is_none() {
             self.rest(outside);
         }

@@ -17,7 +17,7 @@ use ringway_client::{Client, Options, TakeOptions};
 
 use super::CheckReport;
 use super::sockets::Sockets;
-use crate::load::hosts::{Host, INDIRECT};
+use crate::load::hosts::Host;
 use crate::load::{LoadError, Settings, idle};
 
 /// The unit of leases, waits and delays: the longest are 60 times that. Long enough beside
@@ -66,9 +66,7 @@ pub fn run(
     try_queue(&client, &settings.queue_prefix)
         .map_err(|error| LoadError::client("trying a queue of the run", error))?;
     let host = Host::find(settings).map_err(failed)?;
-    let is_direct = host.reaches_shards();
-    let shards = host.welcome.shards.iter().map(|it| if is_direct { it } else { &host.address });
-    let listeners = shards.chain([&host.address]).map(|it| idle::resolve(it));
+    let listeners = host.shard_ports().chain([&host.address]).map(|it| idle::resolve(it));
     let listeners = Result::from_iter(listeners)
         .map_err(|error| LoadError::failed("looking for the server's addresses", error))?;
     let mut run = Check::new(settings, seed, listeners);
@@ -80,7 +78,6 @@ pub fn run(
     }
     let seconds = run.sockets.now_ns() as f64 / 1e9;
     let mut report = run.judge(seed, seconds);
-    report.warnings.extend((!is_direct).then(|| INDIRECT.to_owned()));
     if !settings.keep {
         report.warnings.extend(remove(settings, &options).err().map(|error| {
             format!("the queues {}* may be left on the server: {error}", settings.queue_prefix)

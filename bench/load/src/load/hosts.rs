@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ringway_client::{Code, Error, Options, Pipeline};
+use ringway_client::{Code, Error, Options, Pipeline, Server};
 use ringway_protocol::greeting::Welcome;
 
 use crate::load::settings::Settings;
@@ -14,9 +14,8 @@ const CLOSED_WITHIN: Duration = Duration::from_secs(3);
 /// The pause before another attempt to connect.
 pub(super) const RETRY: Duration = Duration::from_millis(20);
 
-/// The warning for a load that has to do without the ports of the shards.
-pub const INDIRECT: &str =
-    "the shards' own ports cannot be reached, so all requests use the main port";
+/// The warning for a load that has to do without a connection to each shard.
+pub const INDIRECT: &str = "some shards cannot be reached directly, so others pass requests on";
 
 /// One of the hosts of `--address`, which has greeted.
 #[derive(Clone, Debug)]
@@ -25,6 +24,7 @@ pub struct Host {
     pub address: String,
     /// The addresses of the shards, and their partitions.
     pub welcome: Welcome,
+    server: Server,
     all: Vec<String>,
     options: Options,
 }
@@ -34,7 +34,8 @@ impl Host {
     pub fn find(settings: &Settings) -> Result<Self, Error> {
         let all = settings.address.split(',').map(|it| it.trim().to_owned()).collect();
         let options = settings.client_options();
-        let unknown = Self { address: String::new(), welcome: Welcome::default(), all, options };
+        let (address, welcome, server) = Default::default();
+        let unknown = Self { address, welcome, server, all, options };
         unknown.first_within(unknown.options.connect_timeout)
     }
 
@@ -51,20 +52,34 @@ impl Host {
 
     /// Returns true if the connections of `earlier` are of no more use.
     pub(super) fn replaces(&self, earlier: &Self) -> bool {
-        self.address != earlier.address || self.welcome.shards != earlier.welcome.shards
+        let hosts = |it: &Self| it.server.id().map(|id| id.shard_hosts.clone());
+        self.address != earlier.address
+            || self.welcome.shards != earlier.welcome.shards
+            || hosts(self) != hosts(earlier)
     }
 
     /// Connects to the shard that runs a partition, or without one to the host's own port.
     pub fn connect(&self, partition: Option<usize>) -> Result<Pipeline, Error> {
-        let shard = partition.and_then(|partition| self.welcome.shard_of(partition));
-        Pipeline::connect(shard.map_or(&self.address, |it| &self.welcome.shards[it]), &self.options)
+        match partition.and_then(|partition| self.welcome.shard_of(partition)) {
+            Some(shard) => Pipeline::connect_to_shard(&self.server, shard, &self.options),
+            None => Pipeline::connect(&self.address, &self.options),
+        }
     }
 
-    /// Returns true if each shard greets at an address of its own. A firewall may prevent that.
+    /// Returns true if each shard can be reached directly. A firewall may prevent that.
     pub fn reaches_shards(&self) -> bool {
-        (0..).zip(&self.welcome.shards).all(|(shard, address)| {
+        (0..self.welcome.shards.len()).all(|shard| {
+            let greeted = Pipeline::connect_to_shard(&self.server, shard, &self.options);
+            greeted.is_ok_and(|it| usize::from(it.welcome().shard) == shard)
+        })
+    }
+
+    /// Returns the own port of each shard, or the host's address where that leads nowhere.
+    pub(crate) fn shard_ports(&self) -> impl Iterator<Item = &String> {
+        self.welcome.shards.iter().map(|address| {
             let greeted = Pipeline::connect(address, &self.options);
-            greeted.is_ok_and(|it| it.welcome().shard == shard)
+            let is_ours = greeted.is_ok_and(|it| it.server().is_same(&self.server));
+            if is_ours { address } else { &self.address }
         })
     }
 
@@ -77,8 +92,9 @@ impl Host {
     fn first_within(&self, connect_timeout: Duration) -> Result<Self, Error> {
         let options = Options { connect_timeout, ..self.options.clone() };
         let greet = |address: &String| {
-            let welcome = with_room(|| Pipeline::connect(address, &options))?.welcome().clone();
-            Ok(Self { address: address.clone(), welcome, ..self.clone() })
+            let server = with_room(|| Pipeline::connect(address, &options))?.server().clone();
+            let (address, welcome) = (address.clone(), server.welcome().clone());
+            Ok(Self { address, welcome, server, ..self.clone() })
         };
         let mut all = self.all.clone();
         all.sort_by_key(|address| *address != self.address);

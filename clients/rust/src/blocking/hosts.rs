@@ -19,26 +19,9 @@ const NEXT: Duration = Duration::from_millis(250);
 /// How long a host that has greeted waits for silent ones to contradict it: more than an election.
 const CONTRADICTION: Duration = Duration::from_secs(2);
 
-/// Returns a connection to the leader, or else to the first host of the cluster that greets.
-/// `known` is the cluster of the last connection.
+/// Returns a connection to the first host of the cluster that greets. `known` is the cluster of the
+/// last connection.
 pub(super) fn greeted_by_any(
-    hosts: &str,
-    options: &Options,
-    known: Option<ClusterId>,
-) -> Result<Greeted, Error> {
-    let first = first_of_cluster(hosts, options, known)?;
-    // Another host only passes the bytes on. The greeting has the addresses of the leader.
-    let shards = &first.welcome.shards;
-    let own = &shards[usize::from(first.welcome.shard)];
-    if own.is_empty() || !options.shard_aware {
-        return Ok(first);
-    }
-    let direct = greeted_by(own, &Options { connect_timeout: NEXT, ..options.clone() });
-    let is_same = |it: &Greeted| it.welcome.shards == *shards && it.cluster == first.cluster;
-    Ok(direct.ok().filter(is_same).unwrap_or(first))
-}
-
-fn first_of_cluster(
     hosts: &str,
     options: &Options,
     known: Option<ClusterId>,
@@ -56,12 +39,12 @@ fn first_of_cluster(
         }
         match told.recv_timeout(until.map_or(NEXT, |it| it.duration_since(Instant::now()))) {
             Ok(Ok(new)) => {
-                let cluster = new.1.cluster;
+                let cluster = new.1.server.cluster;
                 greeted.push(new);
-                let votes = greeted.iter().filter(|it| it.1.cluster == cluster).count();
+                let votes = greeted.iter().filter(|it| it.1.server.cluster == cluster).count();
                 // Earlier versions do not name their cluster.
                 if cluster.is_none() || cluster == known || 2 * votes > count {
-                    greeted.retain(|it| it.1.cluster == cluster);
+                    greeted.retain(|it| it.1.server.cluster == cluster);
                     return Ok(greeted.swap_remove(0).1);
                 }
                 until.get_or_insert(Instant::now() + CONTRADICTION.min(options.connect_timeout));
@@ -86,11 +69,12 @@ fn without_majority(
 ) -> Result<Greeted, String> {
     let (host, first) = greeted.swap_remove(0);
     let remedy = "`ringway cluster ls` shows the cluster of each host";
-    if let Some((other, _)) = greeted.iter().find(|it| it.1.cluster != first.cluster) {
+    if let Some((other, _)) = greeted.iter().find(|it| it.1.server.cluster != first.server.cluster)
+    {
         return Err(format!("{host} and {other} belong to different clusters: {remedy}"));
     }
     // A cluster that was recovered has another id, but the same queues.
-    match known.zip(first.cluster) {
+    match known.zip(first.server.cluster) {
         Some((known, new)) if known.id != 0 && known.created_ms != new.created_ms => Err(format!(
             "{host} belongs to a different cluster than before, and no majority of the hosts \
              confirms that: {remedy}"

@@ -15,14 +15,13 @@ use std::time::{Duration, Instant};
 
 use event_listener::{EventListener, Listener};
 use ringway_protocol::Request;
-use ringway_protocol::greeting::Membership;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::awake::{Flag, with_waker};
 use super::socket::{Greeted, Stream, is_not_now};
 use super::spin::Spin;
 use crate::error::{Error, Loss};
-use crate::link::election::{self, Known, Liveness, Verdict};
+use crate::link::election::{Liveness, Verdict};
 use crate::link::state::ClientState;
 use crate::link::{Link, Shared};
 use crate::observer::{Step, note};
@@ -71,18 +70,17 @@ struct Reader {
 
 impl Link for ThreadLink {
     async fn connect(
-        address: &str,
+        greet: impl FnOnce() -> Result<Greeted, Error> + Send + 'static,
         options: &Arc<Options>,
-        known: Known,
         state: &Arc<ClientState>,
     ) -> Result<Self, Error> {
-        let greeted = election::connect(address, options, &known)?;
+        let greeted = greet()?;
         let liveness = Liveness::new(&greeted, options, state);
-        let Greeted { stream, inbox, welcome, cluster, hosts } = greeted;
+        let Greeted { stream, inbox, server } = greeted;
         let (timeout, wakers, spin) = (Duration::ZERO, Vec::new(), Spin::new(options.spin));
         let reader =
             Mutex::new(Reader { inbox, liveness, timeout, spin, cut_short: false, wakers });
-        let shared = Shared::new(welcome, Membership { cluster, hosts }, Arc::clone(options));
+        let shared = Shared::new(server, Arc::clone(options));
         let (waiting, is_read, gathers) = Default::default();
         Ok(Self { stream, shared, reader, waiting, is_read, gathers })
     }

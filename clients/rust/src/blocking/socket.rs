@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringway_protocol::greeting::{ClusterId, Membership, Welcome};
+use ringway_protocol::greeting::ClusterId;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
@@ -16,6 +16,7 @@ use crate::options::Options;
 use crate::wire::encryption::{Encryption, Wire};
 use crate::wire::greeting;
 use crate::wire::inbox::Inbox;
+use crate::wire::server::{Server, Way};
 
 /// How long a connection may be silent before the kernel probes it.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -26,11 +27,7 @@ pub(crate) struct Greeted {
     pub stream: Stream,
     /// Has the data that follows the welcome.
     pub inbox: Inbox,
-    pub welcome: Welcome,
-    /// `None` if the server is too old to name it.
-    pub cluster: Option<ClusterId>,
-    /// The hosts of that cluster.
-    pub hosts: Vec<String>,
+    pub server: Server,
 }
 
 /// Connects to a server or to a cluster, and greets. `known` is the cluster of the last connection.
@@ -45,10 +42,32 @@ pub(crate) fn greeted(
     }
 }
 
+/// Connects to a shard, at the first address that leads there.
+pub(crate) fn greeted_on(way: &Way, options: &Options) -> Result<Greeted, Error> {
+    let mut outcome = Err(Error::Unusable("the shard has no address of its own".to_owned()));
+    for address in &way.addresses {
+        outcome = greeted_at(address, options, way.shard).and_then(|found| {
+            way.check(&found.server).map(|()| found).map_err(|why| Error::Connect {
+                address: address.clone(),
+                source: Arc::new(io::Error::other(why)),
+            })
+        });
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome
+}
+
+/// Connects to any shard at one address.
+pub(crate) fn greeted_by(address: &str, options: &Options) -> Result<Greeted, Error> {
+    greeted_at(address, options, None)
+}
+
 /// Connects to the first address of a name that greets. One name may stand for all hosts of a
 /// cluster, of which one hangs or is no member.
-pub(crate) fn greeted_by(address: &str, options: &Options) -> Result<Greeted, Error> {
-    let greet = greeting::greet(options)?;
+fn greeted_at(address: &str, options: &Options, shard: Option<u16>) -> Result<Greeted, Error> {
+    let greet = greeting::greet(options, shard)?;
     let failed = |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
     let (mut last, mut reason) = (io::Error::new(io::ErrorKind::InvalidInput, NO_ADDRESS), None);
     let encryption = || options.tls.as_ref().map(|tls| Encryption::new(tls, address)).transpose();
@@ -83,12 +102,10 @@ fn greet_on(
     let written = wire.write_all(greet);
     let (mut inbox, began) = (Inbox::default(), Instant::now());
     loop {
-        if let Some((welcome, Membership { cluster, hosts })) =
-            greeting::welcome(&mut inbox, address)?
-        {
+        if let Some(server) = greeting::welcome(&mut inbox, address)? {
             stream.set_write_timeout(None).map_err(failed)?;
             let stream = Stream { socket: stream, encryption };
-            return Ok(Greeted { stream, inbox, welcome, cluster, hosts });
+            return Ok(Greeted { stream, inbox, server });
         }
         let left = options.connect_timeout.saturating_sub(began.elapsed());
         if left.is_zero() {

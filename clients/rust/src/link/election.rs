@@ -8,12 +8,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringway_protocol::greeting::{ClusterId, Welcome};
+use ringway_protocol::greeting::ClusterId;
 
 use super::state::{ClientState, State};
 use crate::blocking::socket::{Greeted, greeted, greeted_by};
 use crate::error::Error;
 use crate::options::Options;
+use crate::wire::server::Server;
 
 /// The silence after which a connection to a cluster is tested with a ping.
 const QUIET: Duration = Duration::from_millis(500);
@@ -25,6 +26,8 @@ const GRACE: Duration = Duration::from_millis(750);
 const OTHERS: Duration = Duration::from_millis(500);
 /// The interval at which a connection looks for the result of its inquiry.
 const LOOK: Duration = Duration::from_millis(20);
+/// The own address may stand for all hosts. An inquiry greets it so often at once, and at most.
+const OWN_GREETINGS: (usize, usize) = (3, 8);
 /// A client that knows fewer hosts asks for them again, with pauses that double within this range.
 const HOSTS_ENOUGH: usize = 3;
 const LEARN_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
@@ -69,7 +72,9 @@ pub(crate) fn learn_hosts(address: &str, options: &Options, state: &Arc<ClientSt
             let is_ready = state.get() == State::Ready;
             let found = is_ready.then(|| greeted(&address, &options, cluster));
             let mut known = state.hosts.known();
-            if let Some(Ok(found)) = found.filter(|_| known.named.len() < HOSTS_ENOUGH) {
+            if let Some(Ok(Greeted { server: found, .. })) =
+                found.filter(|_| known.named.len() < HOSTS_ENOUGH)
+            {
                 known.named.extend(found.hosts.into_iter().filter(|_| found.cluster == cluster));
                 known.named.sort();
                 known.named.dedup();
@@ -106,7 +111,7 @@ fn ask_others<'a>(
     for host in hosts {
         let (host, options) = (host.clone(), Options { observer: None, ..options.clone() });
         ask(&tell, false, move || {
-            let ours = Some(greeted_by(&host, &options)?).filter(|it| it.cluster == cluster);
+            let ours = Some(greeted_by(&host, &options)?).filter(|it| it.server.cluster == cluster);
             ours.ok_or_else(|| Error::Unusable("the host belongs to another cluster".to_owned()))
         });
     }
@@ -162,8 +167,10 @@ pub(crate) struct Liveness {
     /// The silence after which a ping is sent.
     quiet: Duration,
     inquiry: Option<Inquiry>,
-    /// The address of the peer, and its shards.
-    peer: (String, Vec<String>),
+    server: Server,
+    /// Where an inquiry greets it again. An old server cannot be recognized, so its name must not be
+    /// resolved anew.
+    address: String,
     options: Arc<Options>,
     state: Arc<ClientState>,
 }
@@ -172,23 +179,31 @@ pub(crate) struct Liveness {
 #[derive(Debug)]
 struct Inquiry {
     answers: Receiver<Answer>,
+    tell: Sender<Answer>,
     began: Instant,
+    /// How often the own address was greeted, and whether another host has answered there.
+    own_greetings: usize,
+    is_shared: bool,
     /// The greeting of another host, and whether the own one has answered.
-    other: Option<Welcome>,
+    other: Option<Server>,
     is_own_there: bool,
 }
 
 impl Liveness {
     pub fn new(greeted: &Greeted, options: &Arc<Options>, state: &Arc<ClientState>) -> Self {
-        let is_cluster = !greeted.hosts.is_empty() || !state.hosts.known().given.is_empty();
+        let is_cluster = !greeted.server.hosts.is_empty() || !state.hosts.known().given.is_empty();
         let quiet = if is_cluster { options.heartbeat.min(QUIET) } else { options.heartbeat };
-        let address = greeted.stream.socket.peer_addr().map(|it| it.to_string());
+        let address = match (&greeted.server.id, greeted.stream.socket.peer_addr()) {
+            (None, Ok(address)) => address.to_string(),
+            _ => greeted.server.address.clone(),
+        };
         Self {
             heard: Instant::now(),
             asked: None,
             quiet,
             inquiry: None,
-            peer: (address.unwrap_or_default(), greeted.welcome.shards.clone()),
+            server: greeted.server.clone(),
+            address,
             options: Arc::clone(options),
             state: Arc::clone(state),
         }
@@ -236,18 +251,28 @@ impl Liveness {
         if self.inquiry.is_none() {
             self.inquiry = self.inquire();
         }
-        let Some(inquiry) = &mut self.inquiry else { return false };
-        for (is_own, answer) in inquiry.answers.try_iter() {
-            match answer {
-                Ok(greeted) if !is_own => inquiry.other = Some(greeted.welcome),
-                Ok(_) | Err(Error::Refused { .. }) => inquiry.is_own_there |= is_own,
-                Err(_) => {}
+        let Some(mut inquiry) = self.inquiry.take() else { return false };
+        while let Ok((is_own, answer)) = inquiry.answers.try_recv() {
+            match answer.map(|greeted| greeted.server) {
+                Ok(_) if self.server.id.is_none() && is_own => inquiry.is_own_there = true,
+                Ok(found) if found.id.is_some() && found.has_same_path(&self.server) => {
+                    inquiry.is_own_there = true;
+                }
+                Ok(found) if found.cluster == self.server.cluster => {
+                    (inquiry.other, inquiry.is_shared) = (Some(found), inquiry.is_shared || is_own);
+                    if is_own && !inquiry.is_own_there && inquiry.own_greetings < OWN_GREETINGS.1 {
+                        self.greet_own(&mut inquiry);
+                    }
+                }
+                Err(Error::Refused { .. }) => inquiry.is_own_there |= is_own && !inquiry.is_shared,
+                Ok(_) | Err(_) => {}
             }
         }
         let is_late = inquiry.began.elapsed() >= GRACE;
-        let is_newer = |other: &mut Welcome| is_late || other.shards != self.peer.1;
+        let is_newer = |other: &mut Server| is_late || other.places().ne(self.server.places());
         let other = inquiry.other.take_if(|other| !inquiry.is_own_there && is_newer(other));
-        other.map(|welcome| self.state.tell_of_election(welcome)).is_some()
+        self.inquiry = Some(inquiry);
+        other.map(|server| self.state.tell_of_election(server)).is_some()
     }
 
     fn inquire(&self) -> Option<Inquiry> {
@@ -256,10 +281,24 @@ impl Liveness {
         given.sort();
         given.dedup();
         given.get(1)?;
-        let ((tell, answers), own) = (mpsc::channel(), self.peer.0.clone());
+        let ((tell, answers), began) = (mpsc::channel(), Instant::now());
+        let (own_greetings, is_shared, other, is_own_there) = Default::default();
+        let mut inquiry =
+            Inquiry { answers, tell, began, own_greetings, is_shared, other, is_own_there };
+        let may_be_shared = self.server.id.is_some() && !self.server.hosts.contains(&self.address);
+        for _ in 0..if may_be_shared { OWN_GREETINGS.0 } else { 1 } {
+            self.greet_own(&mut inquiry).then_some(())?;
+        }
+        let others = given.iter().filter(|it| **it != self.address);
+        ask_others(inquiry.tell.clone(), others, cluster, &self.options);
+        Some(inquiry)
+    }
+
+    /// Returns false if the process cannot start a thread for that.
+    fn greet_own(&self, inquiry: &mut Inquiry) -> bool {
+        let own = self.address.clone();
         let options = Options { observer: None, ..Options::clone(&self.options) };
-        ask(&tell, true, move || greeted_by(&own, &options)).then_some(())?;
-        ask_others(tell, given.iter().filter(|it| **it != self.peer.0), cluster, &self.options);
-        Some(Inquiry { answers, began: Instant::now(), other: None, is_own_there: false })
+        inquiry.own_greetings += 1;
+        ask(&inquiry.tell, true, move || greeted_by(&own, &options))
     }
 }

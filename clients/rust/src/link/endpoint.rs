@@ -3,6 +3,9 @@
 //! The first caller that needs a connection starts an attempt to connect, in a thread or task of
 //! its own. Callers wait for it until their own deadline, and the attempt continues without them.
 //! After a failure the next attempt waits, longer each time.
+//!
+//! A connection to a shard is only a shortcut. Callers hardly wait for it, and use the connection to
+//! the program's address instead.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,25 +13,26 @@ use std::time::{Duration, Instant};
 
 use event_listener::Event;
 use ringway_protocol::Code;
-use ringway_protocol::greeting::Welcome;
 
-use super::Link;
 use super::state::ClientState;
+use super::{Link, election};
+use crate::blocking::socket::greeted_on;
 use crate::error::{Error, Loss};
 use crate::observer::{Step, note};
 use crate::options::Options;
 use crate::random;
+use crate::wire::server::{Server, Way};
 
-/// How long a shard's own address is not tried again after it could not be reached.
-const UNREACHABLE: Duration = Duration::from_secs(30);
-/// How long to try a shard's own address. The bootstrap address remains as an alternative.
-pub(super) const SHARD_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pauses between attempts to reach a shard double within this range.
+const SHARD_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// How long requests wait for the first attempt to reach a shard at an address that has answered.
+const KNOWN_WAIT: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Endpoint<L> {
-    pub address: String,
-    /// Whether the server has named the address, and not the program.
-    is_shard: bool,
+    address: String,
+    /// The way to a shard; `None` for the address that the program gave.
+    pub way: Option<Way>,
     options: Arc<Options>,
     state: Arc<ClientState>,
     inner: Mutex<Inner<L>>,
@@ -49,7 +53,8 @@ struct Inner<L> {
     /// Why the last attempt failed, and when the next one may begin.
     failure: Option<Error>,
     retry_at: Option<Instant>,
-    unreachable_until: Option<Instant>,
+    /// When the last attempt to reach a shard began.
+    began: Instant,
     /// How often the connection was requested.
     uses: u64,
     /// `uses` at the last check for idle connections, and when it changed last.
@@ -83,50 +88,45 @@ impl<L: Link> Endpoint<L> {
             failures: 0,
             failure: None,
             retry_at: None,
-            unreachable_until: None,
+            began: Instant::now(),
             uses: 0,
             idle: (0, Instant::now()),
         };
         let (inner, changed) = (Mutex::new(inner), Event::new());
-        Self { address, is_shard: false, options, state, inner, changed }
+        Self { address, way: None, options, state, inner, changed }
     }
 
-    /// Creates the endpoint of a shard's own address.
-    pub fn of_shard(address: String, options: Arc<Options>, state: Arc<ClientState>) -> Self {
-        let mut endpoint = Self::new(address, options, state);
-        endpoint.is_shard = true;
+    /// Creates the endpoint of a shard.
+    pub fn of_shard(way: Way, options: Arc<Options>, state: Arc<ClientState>) -> Self {
+        let mut endpoint = Self::new(way.addresses.join(","), options, state);
+        endpoint.way = Some(way);
         endpoint
     }
 
-    /// Connects once. Only the address that the program gave can lead to another cluster.
+    /// Connects once. Only the address that the program gave can lead to another server.
     async fn connect(&self) -> Result<L, Error> {
-        let mut hosts = self.state.hosts.known().clone();
-        // The hub has another way to a shard.
-        hosts.named.retain(|_| !self.is_shard);
-        let known = hosts.cluster;
-        let link = L::connect(&self.address, &self.options, hosts, &self.state).await?;
-        match link.shared().cluster {
-            Some(cluster) if !self.is_shard => self.state.hosts.known().cluster = Some(cluster),
-            Some(cluster) if known.is_some_and(|known| known != cluster) => {
-                link.end(Loss::Shut);
-                let sentence = "the shard belongs to a different cluster than before";
-                let source = Arc::new(io::Error::new(io::ErrorKind::InvalidInput, sentence));
-                return Err(Error::Connect { address: self.address.clone(), source });
-            }
-            _ => {}
-        }
-        self.state.hosts.known().named.clone_from(&link.shared().hosts);
-        if !self.is_shard {
-            super::election::learn_hosts(&self.address, &self.options, &self.state);
+        let (address, way) = (self.address.clone(), self.way.clone());
+        let (options, known) = (Arc::clone(&self.options), self.state.hosts.known().clone());
+        let greet = move || match way {
+            Some(way) => greeted_on(&way, &options),
+            None => election::connect(&address, &options, &known),
+        };
+        let link = L::connect(greet, &self.options, &self.state).await?;
+        let server = &link.shared().server;
+        self.state.hosts.known().named.clone_from(&server.hosts);
+        if self.way.is_none() {
+            server.cluster.inspect(|it| self.state.hosts.known().cluster = Some(*it));
+            election::learn_hosts(&self.address, &self.options, &self.state);
         }
         Ok(link)
     }
 
     /// Ends the connection if its shard is not among those of a later greeting.
-    pub fn end_if_replaced(&self, later: &Welcome) {
+    pub fn end_if_replaced(&self, later: &Server) {
         let Some(link) = self.inner().link.clone() else { return };
-        let Welcome { shards, shard, .. } = &link.shared().welcome;
-        if !later.shards.contains(&shards[usize::from(*shard)]) {
+        let server = &link.shared().server;
+        let own = server.places().nth(server.welcome.shard.into());
+        if !later.places().any(|place| Some(place) == own) {
             link.end(Loss::Closed);
         }
     }
@@ -164,31 +164,63 @@ impl<L: Link> Endpoint<L> {
     }
 
     /// Whether there is a connection whose greeting has other addresses of shards than `known`.
-    pub fn names_others(&self, known: &Welcome) -> bool {
-        self.inner().link.as_ref().is_some_and(|link| link.shared().welcome.shards != known.shards)
+    pub fn names_others(&self, known: &Server) -> bool {
+        let differs = |link: &Arc<L>| link.shared().server.places().ne(known.places());
+        self.inner().link.as_ref().is_some_and(differs)
     }
 
-    /// Whether this is a shard without an address of its own, or could not be reached recently.
+    /// Whether requests to a shard without a connection take the other way now.
     pub fn is_out_of_reach(&self) -> bool {
-        let until = self.inner().unreachable_until;
-        self.address.is_empty() || until.is_some_and(|until| Instant::now() < until)
+        let (inner, now) = (self.inner(), Instant::now());
+        match inner.connecting {
+            true => now >= self.awaited_until(&inner, Duration::ZERO),
+            false => self.address.is_empty() || inner.retry_at.is_some_and(|at| now < at),
+        }
     }
 
-    /// The connection to a shard's own address; `None` if it has none or cannot be reached.
-    pub async fn link_to_shard(self: &Arc<Self>, until: Instant) -> Option<Arc<L>> {
+    /// Until when a caller with so much patience waits for the current attempt to reach a shard.
+    fn awaited_until(&self, inner: &Inner<L>, patience: Duration) -> Instant {
+        let is_known = self.way.as_ref().is_some_and(|way| way.is_known);
+        match inner.failures {
+            0 => inner.began + if is_known { KNOWN_WAIT } else { patience },
+            _ => inner.began,
+        }
+    }
+
+    /// The connection to a shard, or `None` if there is none yet. Starts an attempt when that is
+    /// due. `patience` is how long the caller waits for an address that the server has named.
+    pub async fn link_to_shard(
+        self: &Arc<Self>,
+        until: Instant,
+        patience: Duration,
+    ) -> Option<Arc<L>> {
         if let Some(link) = self.ready() {
             return Some(link);
         }
-        if self.is_out_of_reach() {
-            return None;
+        let starts = {
+            let (mut inner, now) = (self.inner(), Instant::now());
+            let is_due = inner.retry_at.is_none_or(|at| now >= at) && !self.address.is_empty();
+            let starts = is_due && !inner.connecting && !inner.closed;
+            if starts {
+                (inner.connecting, inner.began) = (true, now);
+            }
+            starts
+        };
+        if starts {
+            // Without a thread, the next request tries again.
+            L::spawn(Attempt(Arc::clone(self)).run());
         }
-        let now = Instant::now();
-        let link = self.link(Some(until.min(now + SHARD_CONNECT_TIMEOUT))).await.ok();
-        // A caller with little time never sees the end of its own attempt.
-        if link.is_none() && (until >= now + SHARD_CONNECT_TIMEOUT || self.inner().failures > 0) {
-            self.inner().unreachable_until = Some(now + UNREACHABLE);
+        loop {
+            let listener = self.changed.listen();
+            let until = {
+                let inner = self.inner();
+                inner.connecting.then(|| until.min(self.awaited_until(&inner, patience)))
+            };
+            match (self.ready(), until) {
+                (None, Some(until)) if Instant::now() < until => L::listen(listener, until).await,
+                (link, _) => return link,
+            }
         }
-        link
     }
 
     /// Whether the caller has to start an attempt, which then counts as started. Returns an error
@@ -311,7 +343,11 @@ impl<L: Link> Attempt<L> {
                 }
             }
             Err(error) => {
-                inner.retry_at = Some(Instant::now() + backoff(&endpoint.options, inner.failures));
+                let pause = match endpoint.way {
+                    Some(_) => SHARD_PAUSES.1.min(SHARD_PAUSES.0 * (1 << inner.failures.min(8))),
+                    None => backoff(&endpoint.options, inner.failures),
+                };
+                inner.retry_at = Some(Instant::now() + pause);
                 inner.failures += 1;
                 inner.failure = Some(error);
             }

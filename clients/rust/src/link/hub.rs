@@ -1,7 +1,7 @@
 //! Sends each request over the right connection, and repeats it if that connection ends.
 //!
-//! A request goes to the shard that owns its queue: over a connection to that shard's own address,
-//! or, if that cannot be reached, over the address that the program gave (the bootstrap address).
+//! A request goes to the shard that owns its queue: over a connection to that shard or, while
+//! there is none, over the first one to the address that the program gave (the bootstrap address).
 //! If a connection ends before the reply, the request is repeated on the next one where that is
 //! harmless. Otherwise the error says that the request may have been carried out.
 
@@ -11,10 +11,9 @@ use std::time::{Duration, Instant};
 
 use event_listener::Event;
 use ringway_protocol::frame::{Frame, Kind};
-use ringway_protocol::greeting::Welcome;
 use ringway_protocol::{Code, QueueId, Reply};
 
-use super::endpoint::{Endpoint, SHARD_CONNECT_TIMEOUT};
+use super::endpoint::Endpoint;
 use super::state::{ClientState, State};
 use super::{Deadline, Link, exchange};
 use crate::address::resolve_url;
@@ -25,6 +24,7 @@ use crate::random;
 use crate::requests::{Batcher, Directory, ReplyQueues, Spreading};
 use crate::wire::arrived::frame_of;
 use crate::wire::mux::Call;
+use crate::wire::server::Server;
 
 /// Empty batches that a client keeps for reuse, and the most bytes of each.
 const BATCHES_KEPT_MAX: usize = 64;
@@ -105,7 +105,7 @@ pub(crate) struct AwaitedMove {
 
 #[derive(Debug)]
 struct Shards<L> {
-    welcome: Option<Welcome>,
+    server: Option<Server>,
     endpoints: Vec<Arc<Endpoint<L>>>,
 }
 
@@ -121,7 +121,7 @@ impl<L: Link> Hub<L> {
             options,
             state,
             bootstrap: Arc::new(endpoint),
-            shards: RwLock::new(Arc::new(Shards { welcome: None, endpoints: Vec::new() })),
+            shards: RwLock::new(Arc::new(Shards { server: None, endpoints: Vec::new() })),
             producer: random::number(),
             numbers: AtomicU64::new(0),
             batches: Mutex::default(),
@@ -170,7 +170,7 @@ impl<L: Link> Hub<L> {
     /// address; `None` before the first connection.
     pub fn is_near(&self, name: &str) -> Option<bool> {
         let shards = self.shards();
-        let welcome = shards.welcome.as_ref()?;
+        let welcome = &shards.server.as_ref()?.welcome;
         Some(welcome.shard_named(name) == usize::from(welcome.shard))
     }
 
@@ -180,30 +180,29 @@ impl<L: Link> Hub<L> {
             return Ok(link);
         }
         let link = self.bootstrap.link(until).await?;
-        self.learn(&link.shared().welcome);
+        self.learn(&link.shared().server);
         Ok(link)
     }
 
-    /// Stores the addresses of the shards if they have changed.
-    fn learn(&self, welcome: &Welcome) {
+    /// Stores the ways to the shards if they have changed.
+    fn learn(&self, server: &Server) {
         let old = self.shards();
-        if old.welcome.as_ref() == Some(welcome) {
+        if old.server.as_ref() == Some(server) {
             return;
         }
-        let connect_timeout = self.options.connect_timeout.min(SHARD_CONNECT_TIMEOUT);
-        let options = Arc::new(Options { connect_timeout, ..Options::clone(&self.options) });
-        // In a balanced cluster, a shard can keep its address and get another number.
-        let shard = |address: &String| match old.endpoints.iter().find(|it| it.address == *address)
-        {
-            Some(shard) => Arc::clone(shard),
-            None => {
-                let (options, state) = (Arc::clone(&options), Arc::clone(&self.state));
-                Arc::new(Endpoint::of_shard(address.clone(), options, state))
+        let shard = |number| {
+            let way = server.way_to(number);
+            match old.endpoints.iter().find(|it| it.way.as_ref() == Some(&way)) {
+                Some(shard) => Arc::clone(shard),
+                None => {
+                    let (options, state) = (Arc::clone(&self.options), Arc::clone(&self.state));
+                    Arc::new(Endpoint::of_shard(way, options, state))
+                }
             }
         };
-        let aware = self.options.shard_aware;
-        let endpoints = welcome.shards.iter().filter(|_| aware).map(shard).collect();
-        let shards = Arc::new(Shards { welcome: Some(welcome.clone()), endpoints });
+        let count = if self.options.shard_aware { server.welcome.shards.len() } else { 0 };
+        let endpoints = (0..count).map(shard).collect();
+        let shards = Arc::new(Shards { server: Some(server.clone()), endpoints });
         *self.shards.write().unwrap_or_else(PoisonError::into_inner) = shards;
     }
 
@@ -215,20 +214,22 @@ impl<L: Link> Hub<L> {
         if link.is_none() && shard.is_out_of_reach() { self.bootstrap.ready() } else { link }
     }
 
-    /// The connection for a request. Connects if necessary, until the given time.
+    /// The connection for a request. Connects if necessary, until the given time. For `patience`,
+    /// see [`Endpoint::link_to_shard`].
     pub async fn link(
         &self,
         to: To<'_>,
         until: Instant,
+        patience: Duration,
     ) -> Result<(Arc<L>, Arc<Endpoint<L>>), Error> {
-        if let Some(welcome) = self.state.take_election() {
-            self.bootstrap.end_if_replaced(&welcome);
-            self.shards().endpoints.iter().for_each(|shard| shard.end_if_replaced(&welcome));
-            self.learn(&welcome);
+        if let Some(server) = self.state.take_election() {
+            self.bootstrap.end_if_replaced(&server);
+            self.shards().endpoints.iter().for_each(|shard| shard.end_if_replaced(&server));
+            self.learn(&server);
         }
         let shards = self.shards();
         if let Some(shard) = shards.owner(to)
-            && let Some(link) = shard.link_to_shard(until).await
+            && let Some(link) = shard.link_to_shard(until, patience).await
         {
             return Ok((link, Arc::clone(shard)));
         }
@@ -272,7 +273,7 @@ impl<L: Link> Hub<L> {
         let to_connect = || Deadline::after(self.options.reply_timeout).at.min(deadline.at);
         let (mut until, mut before) = (to_connect(), None);
         loop {
-            let (link, endpoint) = match self.link(to, until).await {
+            let (link, endpoint) = match self.link(to, until, Duration::ZERO).await {
                 Ok(found) => found,
                 Err(error) => return Err(error.after(before)),
             };
@@ -346,13 +347,13 @@ impl<L: Link> Drop for Hub<L> {
 impl<L: Link> Shards<L> {
     /// Returns true if a shard has named other addresses than the last greeting.
     fn are_outdated(&self) -> bool {
-        let differs = |known: &Welcome| self.endpoints.iter().any(|it| it.names_others(known));
-        self.welcome.as_ref().is_some_and(differs)
+        let differs = |known: &Server| self.endpoints.iter().any(|it| it.names_others(known));
+        self.server.as_ref().is_some_and(differs)
     }
 
-    /// The shard that a request should go to, unless that is the one at the bootstrap address.
+    /// The shard that a request should go to, unless the bootstrap address leads straight there.
     fn owner(&self, to: To<'_>) -> Option<&Arc<Endpoint<L>>> {
-        let welcome = self.welcome.as_ref()?;
+        let server @ Server { welcome, .. } = self.server.as_ref()?;
         let number = match to {
             To::Partition(partition) => welcome.shard_of(partition)?,
             To::Part(queue, part) => {
@@ -361,7 +362,8 @@ impl<L: Link> Shards<L> {
             To::Name(name) => welcome.shard_named(name),
             To::Any => return None,
         };
-        self.endpoints.get(number).filter(|_| usize::from(welcome.shard) != number)
+        let is_there = usize::from(welcome.shard) == number && !server.may_be_passed_on();
+        self.endpoints.get(number).filter(|_| !is_there)
     }
 }
 
@@ -417,7 +419,7 @@ async fn maintain_connections<L: Link>(hub: Weak<Hub<L>>) {
             // pass the requests on.
             hub.bootstrap.ready().iter().for_each(|link| link.read_available());
             if let Ok(link) = hub.bootstrap.link(Some(now + LOOK)).await {
-                hub.learn(&link.shared().welcome);
+                hub.learn(&link.shared().server);
             }
         }
     }

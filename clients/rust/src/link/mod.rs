@@ -25,15 +25,15 @@ use std::time::{Duration, Instant};
 
 use event_listener::{Event, EventListener};
 use ringway_protocol::frame::Kind;
-use ringway_protocol::greeting::{ClusterId, Membership, Welcome};
 
-use self::election::Known;
 use self::state::ClientState;
+use crate::blocking::socket::Greeted;
 use crate::error::{Error, Loss};
 use crate::observer::{Step, note};
 use crate::options::Options;
 use crate::wire::mux::{Call, Mux, Ticket};
 use crate::wire::place::Place;
+use crate::wire::server::Server;
 
 /// The part of a connection that does not depend on the kind of client.
 #[derive(Debug)]
@@ -43,28 +43,19 @@ pub(crate) struct Shared {
     room: Event,
     /// Requests in flight that carry chunks of long payloads.
     chunks: AtomicUsize,
-    pub welcome: Welcome,
-    /// `None` if the server is too old to name it.
-    pub cluster: Option<ClusterId>,
-    pub hosts: Vec<String>,
+    pub server: Server,
     pub options: Arc<Options>,
     /// When the server answered the greeting.
     pub since: Instant,
 }
 
 impl Shared {
-    pub fn new(
-        welcome: Welcome,
-        Membership { cluster, hosts }: Membership,
-        options: Arc<Options>,
-    ) -> Self {
+    pub fn new(server: Server, options: Arc<Options>) -> Self {
         Self {
             mux: Mutex::default(),
             room: Event::new(),
             chunks: AtomicUsize::new(0),
-            welcome,
-            cluster,
-            hosts,
+            server,
             options,
             since: Instant::now(),
         }
@@ -79,11 +70,10 @@ impl Shared {
 
 /// A connection of the blocking or the async client.
 pub(crate) trait Link: Debug + Send + Sync + Sized + 'static {
-    /// Connects and greets. Among several hosts, those of the `known` cluster are preferred.
+    /// Makes a connection with `greet`, which blocks.
     fn connect(
-        address: &str,
+        greet: impl FnOnce() -> Result<Greeted, Error> + Send + 'static,
         options: &Arc<Options>,
-        known: Known,
         state: &Arc<ClientState>,
     ) -> impl Future<Output = Result<Self, Error>> + Send;
 
@@ -229,7 +219,7 @@ impl<L: Link> Drop for Begun<L> {
             shared.chunks.fetch_sub(1, Ordering::Relaxed);
         }
         if let Some(ticket) = self.ticket {
-            shared.mux().abandon(ticket, shared.welcome.version);
+            shared.mux().abandon(ticket, shared.server.welcome.version);
             shared.room.notify_additional(1);
             self.link.nudge();
         }

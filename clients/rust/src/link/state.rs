@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use event_listener::{Event, EventListener};
-use ringway_protocol::greeting::Welcome;
 
 use super::election::Hosts;
+use crate::wire::server::Server;
 
 /// Whether a client is connected to its servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct ClientState {
     changed: Event,
     pub hosts: Hosts,
     /// The greeting of a new leader, until the hub has seen it.
-    elected: Mutex<Option<Welcome>>,
+    elected: Mutex<Option<Server>>,
     has_elected: AtomicBool,
 }
 
@@ -43,14 +43,14 @@ impl ClientState {
     }
 
     /// Notes the greeting of a host that has taken over from a silent one.
-    pub fn tell_of_election(&self, welcome: Welcome) {
-        *self.elected.lock().unwrap_or_else(PoisonError::into_inner) = Some(welcome);
+    pub fn tell_of_election(&self, server: Server) {
+        *self.elected.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
         self.has_elected.store(true, Ordering::Relaxed);
     }
 
     /// Returns that greeting once.
     #[inline]
-    pub fn take_election(&self) -> Option<Welcome> {
+    pub fn take_election(&self) -> Option<Server> {
         self.has_elected.load(Ordering::Relaxed).then_some(())?;
         self.has_elected.store(false, Ordering::Relaxed);
         self.elected.lock().unwrap_or_else(PoisonError::into_inner).take()

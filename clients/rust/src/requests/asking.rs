@@ -226,7 +226,7 @@ impl<L: Link> Hub<L> {
 
     /// A reply queue that no other request uses.
     async fn reply_queue(&self, deadline: Deadline) -> Result<ReplyQueue, Error> {
-        let connected = self.link(To::Any, deadline.at).await?.0.shared().since;
+        let connected = self.link(To::Any, deadline.at, Duration::ZERO).await?.0.shared().since;
         let spare = self.reply_queues().spare.pop();
         let (mut name, asked, mut next) = match spare {
             Some(it) if it.used.elapsed() < IDLE / 2 && it.used >= connected => return Ok(it),

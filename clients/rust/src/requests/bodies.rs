@@ -166,7 +166,12 @@ impl<L: Link> Hub<L> {
                 length += bytes.len() as u64;
                 ended = bytes.len() < CHUNK_BYTES || length == total;
                 let upload = Upload { queue: *queue, blob, offset, total, bytes: &[] };
-                let begun = self.begin(To::queue(*queue), &Request::Upload(upload), bytes);
+                // On a new and shorter way, a chunk could overtake those in flight.
+                let link = match in_flight.back() {
+                    Some(last) => last.begun.as_ref().map(|begun| Arc::clone(begun.link())),
+                    None => self.ready(To::queue(*queue)),
+                };
+                let begun = Self::begin(link, &Request::Upload(upload), bytes);
                 in_flight.push_back(Chunk { offset, bytes: chunk, begun });
             }
             let Some(mut chunk) = in_flight.pop_front() else { return Ok((blob, length)) };
@@ -252,8 +257,8 @@ impl<L: Link> Hub<L> {
             while asked < length && window.has_room(in_flight.len()) {
                 let range = asked..length.min(asked + CHUNK_BYTES);
                 let begun = match ask(range.clone()) {
-                    Request::Echo(chunk) => self.begin(to, &Request::Echo(&[]), chunk),
-                    request => self.begin(to, &request, &[]),
+                    Request::Echo(chunk) => Self::begin(self.ready(to), &Request::Echo(&[]), chunk),
+                    request => Self::begin(self.ready(to), &request, &[]),
                 };
                 if let Some(begun) = &begun {
                     let (payload, range) = (payload.clone(), range.clone());
@@ -289,10 +294,10 @@ impl<L: Link> Hub<L> {
 
     /// Sends a request without waiting, if its connection exists. `chunk` is the end of the
     /// request, which `request` does not contain.
-    fn begin(&self, to: To<'_>, request: &Request<'_>, chunk: &[u8]) -> Option<Begun<L>> {
+    fn begin(link: Option<Arc<L>>, request: &Request<'_>, chunk: &[u8]) -> Option<Begun<L>> {
         let write = |outbox: &mut Outbox, number| outbox.start(request, chunk.len(), number);
         let call = Call { kind: request.kind(), queue: QueueId(0), write: &write };
-        Begun::chunk(self.ready(to)?, &call, chunk)
+        Begun::chunk(link?, &call, chunk)
     }
 
     /// The reply to a request that was begun. If its connection has ended, this sends the request
@@ -372,7 +377,7 @@ impl<L: Link> Streamed<L> {
     /// The next chunk, of 60 KiB except for the last; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<&[u8]>, Error> {
         while self.asked < self.length && self.window.has_room(self.in_flight.len()) {
-            let begun = self.hub.begin(self.owner(), &self.download(self.asked), &[]);
+            let begun = Hub::begin(self.hub.ready(self.owner()), &self.download(self.asked), &[]);
             self.in_flight.push_back((self.asked, begun));
             self.asked += CHUNK_BYTES as u64;
         }

@@ -226,7 +226,7 @@ client_methods! {
     /// The server's limits and the addresses of its shards.
     fn welcome(&self) -> Result<Welcome, Error> {
         let link = self.bootstrap(Some(self.deadline().at)).await?;
-        Ok(link.shared().welcome.clone())
+        Ok(link.shared().server.welcome.clone())
     }
 }
 

@@ -75,7 +75,7 @@ impl<L: Link> Hub<L> {
     /// queue that the server could refuse. Returns whether any was restored.
     pub(super) async fn restore_bound(&self, deadline: Deadline) -> Result<bool, Error> {
         let Some(bound_at) = self.directory.bound_at() else { return Ok(false) };
-        let (link, _) = self.link(To::Any, deadline.at).await?;
+        let (link, _) = self.link(To::Any, deadline.at, Duration::ZERO).await?;
         if link.shared().since <= bound_at {
             return Ok(false);
         }
@@ -251,7 +251,7 @@ impl<L: Link> Hub<L> {
         learned: Moment,
         deadline: Deadline,
     ) -> Result<bool, Error> {
-        let (link, _) = self.link(To::queue(queue), deadline.at).await?;
+        let (link, _) = self.link(To::queue(queue), deadline.at, Duration::ZERO).await?;
         if link.shared().since <= learned.at {
             return Ok(false);
         }

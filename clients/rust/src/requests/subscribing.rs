@@ -22,6 +22,9 @@ use crate::wire::outbox::Outbox;
 /// The least time for restoring a queue after a restart. A program may poll with a wait of zero,
 /// and would otherwise never get messages again.
 const RESTORE_MIN: Duration = Duration::from_secs(1);
+/// How long a subscription waits for the first attempt to reach its shard on another host. Unlike a
+/// request, it stays on the connection on which it begins.
+const SHORTCUT_WAIT: Duration = Duration::from_millis(100);
 /// The time between two attempts while the Raft group of the queue has no majority.
 const ABSENT_PAUSE: Duration = Duration::from_millis(500);
 
@@ -179,8 +182,8 @@ impl<L: Link> Subscribed<L> {
         let request = Request::Subscribe(Subscribe { queue, group, ..self.subscribe });
         let write = |outbox: &mut Outbox, number| outbox.request(&request, number);
         let call = Call { kind: Kind::Subscribe, queue, write: &write };
-        let (link, endpoint) =
-            self.hub.link(To::Part(queue, self.hub.subscribing(queue)), until).await?;
+        let to = To::Part(queue, self.hub.subscribing(queue));
+        let (link, endpoint) = self.hub.link(to, until, SHORTCUT_WAIT).await?;
         self.subscribe.queue = queue;
         match Begun::begin(link, &call, until).await {
             Ok(begun) => self.home = Attachment::Requested(begun, endpoint),

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use event_listener::EventListener;
 use ringway_protocol::Request;
-use ringway_protocol::greeting::Membership;
 use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -23,7 +22,7 @@ use tokio::time::{sleep, sleep_until, timeout_at};
 
 use crate::blocking::socket::{Greeted, Stream, is_not_now};
 use crate::error::{Error, Loss};
-use crate::link::election::{self, Known, Liveness, Verdict};
+use crate::link::election::{Liveness, Verdict};
 use crate::link::state::ClientState;
 use crate::link::{Link, Shared};
 use crate::observer::{Step, note};
@@ -58,25 +57,21 @@ impl Link for TaskLink {
     /// Connects like the blocking client, in a new thread, since a runtime that ends waits for its
     /// own ones.
     async fn connect(
-        address: &str,
+        greet: impl FnOnce() -> Result<Greeted, Error> + Send + 'static,
         options: &Arc<Options>,
-        known: Known,
         state: &Arc<ClientState>,
     ) -> Result<Self, Error> {
-        let failed =
-            |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
+        let failed = |source| Error::Io(Arc::new(source));
         let (tell, told) = oneshot::channel();
-        let (name, given) = (address.to_owned(), Arc::clone(options));
         let thread = thread::Builder::new().name("ringway-connect".into());
-        let connect = move || _ = tell.send(election::connect(&name, &given, &known));
-        thread.spawn(connect).map_err(failed)?;
+        thread.spawn(move || _ = tell.send(greet())).map_err(failed)?;
         let greeted = told.await.expect("the thread sends its result")?;
         let liveness = Liveness::new(&greeted, options, state);
-        let Greeted { stream, inbox, welcome, cluster, hosts } = greeted;
+        let Greeted { stream, inbox, server } = greeted;
         let Stream { socket, encryption } = stream;
         socket.set_nonblocking(true).map_err(failed)?;
         let stream = TcpStream::from_std(socket).map_err(failed)?;
-        let shared = Shared::new(welcome, Membership { cluster, hosts }, Arc::clone(options));
+        let shared = Shared::new(server, Arc::clone(options));
         let wire = Arc::new(Wire { stream, encryption, shared, nudged: Notify::new() });
         let driver = tokio::spawn(drive(Arc::clone(&wire), inbox, liveness)).abort_handle();
         Ok(Self { wire, driver })

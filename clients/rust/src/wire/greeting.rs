@@ -5,33 +5,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringway_protocol::frame::{self, HEADER_BYTES, Header, Kind, REPLY, Split};
-use ringway_protocol::greeting::{Greet, Membership, Welcome};
+use ringway_protocol::greeting::{Greet, Welcome, stream_for};
 use ringway_protocol::limits::{FRAME_BYTES_MAX, TOKEN_BYTES_MAX};
 use ringway_protocol::{Code, Reply, Request};
 
 use super::inbox::Inbox;
+use super::server::Server;
 use crate::error::{Error, Loss, invalid};
 use crate::options::Options;
 
 /// Bytes of an unknown peer's answer that the error shows.
 const SHOWN: usize = 48;
 
-/// The greeting's bytes.
-pub(crate) fn greet(options: &Options) -> Result<Vec<u8>, Error> {
+/// The bytes of a greeting, which may ask for a shard.
+pub(crate) fn greet(options: &Options, shard: Option<u16>) -> Result<Vec<u8>, Error> {
     if options.token.len() > TOKEN_BYTES_MAX {
         return Err(invalid(Code::TooLarge, "the token is longer than 1,024 bytes"));
     }
     let mut bytes = Vec::new();
-    Request::Greet(Greet::new(options.token.as_bytes())).encode(0, 0, &mut bytes);
+    Request::Greet(Greet::new(options.token.as_bytes())).encode(stream_for(shard), 0, &mut bytes);
     Ok(bytes)
 }
 
 /// The server's answer, once it has arrived completely. Another protocol is detected by its first
 /// bytes.
-pub(crate) fn welcome(
-    inbox: &mut Inbox,
-    address: &str,
-) -> Result<Option<(Welcome, Membership)>, Error> {
+pub(crate) fn welcome(inbox: &mut Inbox, address: &str) -> Result<Option<Server>, Error> {
     let bytes = inbox.unread();
     if bytes.len() >= HEADER_BYTES && !may_be_reply(bytes) {
         return Err(not_ringway(bytes, address));
@@ -42,8 +40,8 @@ pub(crate) fn welcome(
         return Ok(None);
     };
     let reply = match Reply::decode(frame).map_err(|why| Loss::of(why).error(true))? {
-        Reply::Welcome(_) => Welcome::decode_with_membership(frame.body)
-            .map(Some)
+        Reply::Welcome(_) => Welcome::decode_whole(frame.body)
+            .map(|whole| Some(Server::new(address, whole)))
             .map_err(|why| Loss::of(why).error(true)),
         // The same error for a goodbye: no request was in flight that may have been carried out.
         Reply::Refused { code, sentence } => {

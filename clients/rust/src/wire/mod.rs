@@ -19,4 +19,5 @@ pub(crate) mod inbox;
 pub(crate) mod mux;
 pub(crate) mod outbox;
 pub(crate) mod place;
+pub(crate) mod server;
 pub(crate) mod socket;

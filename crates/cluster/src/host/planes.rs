@@ -22,7 +22,7 @@ use std::io;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// The planes that a host has one after the other.
 #[derive(Debug)]
@@ -31,6 +31,8 @@ pub struct Planes {
     ports: Ports,
     archive: Arc<Archive>,
     proxy: mpsc::UnboundedSender<Accepting>,
+    /// Tells greetings the address of each shard's host.
+    shard_hosts: watch::Sender<Vec<String>>,
 }
 
 #[derive(Debug)]
@@ -56,9 +58,16 @@ impl Planes {
         ports: Ports,
         archive: Arc<Archive>,
         proxy: mpsc::UnboundedSender<Accepting>,
+        shard_hosts: watch::Sender<Vec<String>>,
     ) -> Arc<Self> {
         config.defaults.level = Level::Replicated;
-        Arc::new(Self { current: Current { config, leading: None }.into(), ports, archive, proxy })
+        Arc::new(Self {
+            current: Current { config, leading: None }.into(),
+            ports,
+            archive,
+            proxy,
+            shard_hosts,
+        })
     }
 
     /// Starts the thread, and returns where it takes orders.
@@ -217,6 +226,10 @@ impl Planes {
             standby.plane().replace_users(users).map_err(|why| StartError::Config(why.sentence))?;
         }
         let bells: Vec<Arc<Bell>> = layout.hosts.iter().map(|_| Arc::default()).collect();
+        let ways = layout.hosts.iter().flat_map(|host| {
+            host.shards.iter().map(|own| if host.clients.is_empty() { own } else { &host.clients })
+        });
+        self.shard_hosts.send_replace(ways.cloned().collect());
         let addresses = layout.hosts.iter().map(|host| host.shards.clone()).collect();
         let wakers = bells.iter().map(|bell| bell.clone().into()).collect();
         let partitions = layout.partitions(standby.partitions());

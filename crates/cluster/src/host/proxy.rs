@@ -9,7 +9,7 @@ mod clients;
 mod copying;
 mod tunnels;
 
-pub use clients::Clients;
+pub use clients::{Clients, host_number};
 pub use tunnels::Tunnels;
 
 use super::handshake::{Credentials, Stream};
@@ -302,13 +302,9 @@ impl Proxy {
         targets: &Targets,
         (port, client): (u16, SocketAddr),
     ) -> io::Result<(Stream, Way)> {
-        self.connect_as(
-            targets,
-            port,
-            Client { address: client, is_remote: false, is_cut_off: false },
-        )
-        .await
-        .map(|(stream, listed)| (stream, Way::Here(listed)))
+        self.connect_as(targets, port, Client { address: client, via: None, is_cut_off: false })
+            .await
+            .map(|(stream, listed)| (stream, Way::Here(listed)))
     }
 
     async fn connect_as(

@@ -204,7 +204,8 @@ impl Node {
         }
         let leader = |(id, report): (u64, Cow<'_, Report>)| {
             let address = self.address_of(id).cloned().unwrap_or_default();
-            Leader { id, run: self.run_of(id), address, shards: report.shards.clone() }
+            let (shards, clients) = (report.shards.clone(), report.clients.clone());
+            Leader { id, run: self.run_of(id), address, shards, clients }
         };
         chosen.into_iter().map(leader).collect()
     }

@@ -87,6 +87,9 @@ pub struct Leader {
     /// The address of each of its shards for clients.
     #[prost(string, repeated, tag = 4)]
     pub shards: Vec<String>,
+    /// Its own address for clients. Earlier versions leave it out.
+    #[prost(string, tag = 5)]
+    pub clients: String,
 }
 
 /// What a host that leads partitions sends to the leader: for each proposal, and in each tick.

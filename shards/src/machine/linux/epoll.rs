@@ -211,6 +211,11 @@ impl Epoll {
         self.completed.push_back(ended(token, result));
     }
 
+    pub fn let_go(&mut self, socket: &mut LinuxSocket) {
+        *socket.watched_slot.get_mut() = u32::MAX;
+        self.events.get_mut().forget(&socket.descriptor);
+    }
+
     pub fn close(&mut self, socket: OwnedFd) {
         self.closing.push(socket);
     }

@@ -4,14 +4,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringway_protocol::greeting::{ClusterId, Greet, Membership, Welcome};
+use ringway_protocol::greeting::{ClusterId, Greet, Membership, ServerId, Welcome, wanted_shard};
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::{Code, Frame, Header, Kind, Rejection};
 
-use super::Dispatcher;
+use super::{Dispatcher, stall};
 use crate::limits::{REQUESTS_IN_FLIGHT_MAX, WAIT_BYTES_MAX};
 use crate::origin::{Identity, Interface};
-use crate::path::connection::{Connection, Phase};
+use crate::path::connection::{Connection, Phase, Stall};
 use crate::path::decode::Flow;
 use crate::users::{Audit, Credentials, Table};
 
@@ -32,6 +32,8 @@ pub struct Reception {
     pub audit: Option<Audit>,
     /// The address of each shard, as clients can reach it.
     pub addresses: Vec<String>,
+    /// See [`ServerId::start`].
+    pub start: u64,
     /// Milliseconds of silence after which a peer is probed.
     pub heartbeat_ms: u32,
     /// Messages that a connection may put per second; 0 for no limit.
@@ -73,6 +75,21 @@ pub trait Proxy: std::fmt::Debug + Send + Sync {
     fn hosts(&self) -> Vec<String> {
         Vec::new()
     }
+
+    /// Returns the number of this host: see [`ServerId::host`].
+    fn host(&self) -> u64 {
+        0
+    }
+
+    /// Returns the number of the other host through which the connection from `peer` has come.
+    fn via(&self, _peer: SocketAddr) -> Option<u64> {
+        None
+    }
+
+    /// See [`ServerId::shard_hosts`].
+    fn shard_hosts(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 impl Reception {
@@ -85,6 +102,9 @@ impl Reception {
 impl<S> Dispatcher<'_, S> {
     #[cold]
     pub(super) fn greet(&mut self, connection: &mut Connection<S>, frame: Frame<'_>) -> Flow {
+        if let Some(shard) = self.other_shard_wanted(frame) {
+            return stall(connection, Stall::Moving(shard));
+        }
         match self.welcome(connection, frame) {
             Ok(welcome) => {
                 let Header { stream, request, .. } = frame.header;
@@ -94,8 +114,9 @@ impl<S> Dispatcher<'_, S> {
                     hosts: it.hosts(),
                 };
                 let membership = self.reception.proxy.as_ref().map(of).unwrap_or_default();
+                let server = self.identify(connection);
                 ringway_protocol::frame::write(&mut connection.outbox.bytes, header, |out| {
-                    welcome.encode_with_membership(&membership, out);
+                    welcome.encode_whole(&membership, &server, out);
                 });
                 connection.phase = Phase::Ready;
                 Flow::Welcomed
@@ -106,6 +127,25 @@ impl<S> Dispatcher<'_, S> {
                 Flow::Close
             }
         }
+    }
+
+    /// Returns the shard for which a greeting asks, if that is another one of this host.
+    fn other_shard_wanted(&self, frame: Frame<'_>) -> Option<usize> {
+        (frame.header.kind == Kind::Greet as u8).then_some(())?;
+        let version = Greet::decode(frame.body).and_then(|greet| greet.agree()).ok()?;
+        let shard = wanted_shard(version, frame.header.stream)?;
+        (shard != self.performer.shard && self.handoffs.local().contains(&shard)).then_some(shard)
+    }
+
+    fn identify(&self, connection: &Connection<S>) -> ServerId {
+        let mut server = ServerId::default();
+        server.data_ms = self.performer.data_created_ms.unwrap_or(0);
+        (server.start, server.program) = (self.reception.start, env!("CARGO_PKG_VERSION").into());
+        if let Some(proxy) = &self.reception.proxy {
+            (server.host, server.shard_hosts) = (proxy.host(), proxy.shard_hosts());
+            server.via = connection.via.map_or(server.host, u64::from);
+        }
+        server
     }
 
     fn welcome(

@@ -36,6 +36,8 @@ pub struct Habits {
     pub waits: bool,
     /// Whether it withdraws requests. Its takes then wait for longer.
     pub withdraws: bool,
+    /// Whether its greetings ask for a shard, so that the server moves its connections.
+    pub asks_for_shards: bool,
     /// Whether takes acknowledge their messages at once.
     pub acknowledged: bool,
     /// Whether the messages of a lease are settled one by one.
@@ -75,6 +77,7 @@ impl Habits {
             lingers: Rate(chance.pick(&[0, 0, 30_000, 200_000])),
             strays: Rate(chance.pick(&[0, 0, 50_000, 500_000])),
             withdraws: chance.once_in(2),
+            asks_for_shards: chance.once_in(2),
         }
     }
 }

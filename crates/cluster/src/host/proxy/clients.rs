@@ -26,14 +26,19 @@ pub struct Clients {
 #[derive(Clone, Copy, Debug)]
 pub struct Client {
     pub address: SocketAddr,
-    /// Whether it has come through a tunnel.
-    pub is_remote: bool,
+    /// The [number](host_number) of the follower through whose tunnel it has come.
+    pub via: Option<u64>,
     /// Whether its tunnel was reset, or its follower stops.
     pub is_cut_off: bool,
 }
 
 /// Keeps an entry of [`Clients`].
 pub struct Listed(Clients, SocketAddr);
+
+/// Returns the number by which greetings name the host with this address for other hosts.
+pub fn host_number(address: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(address.to_ascii_lowercase().as_bytes()).max(1)
+}
 
 impl Clients {
     pub fn behind(&self, local: SocketAddr) -> Option<SocketAddr> {
@@ -50,7 +55,11 @@ impl Clients {
     }
 
     pub fn is_remote(&self, local: SocketAddr) -> bool {
-        self.all().get(&local).is_some_and(|client| client.is_remote)
+        self.via(local).is_some()
+    }
+
+    pub fn via(&self, local: SocketAddr) -> Option<u64> {
+        self.all().get(&local)?.via
     }
 
     /// Ends the tunnels that a follower has now.
@@ -65,7 +74,7 @@ impl Clients {
 
     /// Notes that the follower of these clients stops.
     pub(super) fn cut_off(&self, parting: &HashSet<SocketAddr>) {
-        for client in self.all().values_mut().filter(|it| it.is_remote) {
+        for client in self.all().values_mut().filter(|it| it.via.is_some()) {
             client.is_cut_off |= parting.contains(&client.address);
         }
     }

@@ -19,7 +19,7 @@
 //! then means that the leader ends them as if it stopped itself: after the replies that it owes.
 
 use super::Proxy;
-use super::clients::{Client, Clients};
+use super::clients::{Client, Clients, host_number};
 use super::copying::{LINGER, copy_both};
 use crate::host::handshake::{Purpose, Stream, in_time, send};
 use crate::limits::{PARTING_WAIT, TICK};
@@ -68,14 +68,15 @@ impl Tunnels {
             if port == PARTING {
                 return hear_of_parting(tunnel, &proxy.clients).await;
             }
-            let answer = if port == NAMED { 2 } else { 1 };
+            let (answer, mut follower) = (if port == NAMED { 2 } else { 1 }, String::new());
             if port == NAMED {
                 port = tunnel.read_u16_le().await?;
-                silence = proxy.clients.silence_of(&read_text(&mut tunnel).await?);
+                follower = read_text(&mut tunnel).await?;
+                silence = proxy.clients.silence_of(&follower);
             }
             let silent = silence.notified();
             timeout(TICK, proxy.until(|route| *route == Route::Here)).await?;
-            let client = Client { address, is_remote: true, is_cut_off: false };
+            let client = Client { address, via: Some(host_number(&follower)), is_cut_off: false };
             let (server, listed) = proxy.connect_as(&proxy.own, port, client).await?;
             send(&mut tunnel, &[answer]).await?;
             let at_end = |is_reset| {

@@ -76,6 +76,12 @@ impl Events {
         }
     }
 
+    /// Reports no more events of a descriptor that stays open.
+    pub fn forget(&self, source: impl AsFd) {
+        // This fails only if it is not watched.
+        epoll::delete(&self.epoll, source).ok();
+    }
+
     /// Returns true if events wait. Asks the kernel, unless that was done a moment ago.
     #[inline]
     pub fn look(&mut self) -> bool {
