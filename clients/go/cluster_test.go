@@ -15,7 +15,7 @@ import (
 	"ringway/internal/wire"
 )
 
-func startCluster(t *testing.T, size int) []*servertest.Server {
+func startCluster(t *testing.T, size int, more ...string) []*servertest.Server {
 	var hosts []*servertest.Server
 	var members []string
 	for range size {
@@ -25,7 +25,7 @@ func startCluster(t *testing.T, size int) []*servertest.Server {
 	for _, host := range hosts {
 		flags := []string{"--cluster-listen", host.Host, "--heartbeat", "10m"}
 		flags = append(flags, "--cluster-hosts", strings.Join(members, ","))
-		check(t, host.Start(append(flags, withData...)...))
+		check(t, host.Start(slices.Concat(flags, withData, more)...))
 	}
 	return hosts
 }

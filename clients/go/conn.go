@@ -46,6 +46,9 @@ type request struct {
 	once bool
 	// abandoned gets a successful reply whose caller has stopped waiting. It must not block.
 	abandoned func(body []byte)
+	// ended is called once by [conn.roundTrip] when the server has answered or never will, even if
+	// the caller has stopped waiting. It must not block, and may be nil.
+	ended func()
 	// last closes the sending side behind this request. The socket has to be a [halfCloser].
 	last bool
 	// restored requests wait for [Client.awaitRestored].
@@ -98,8 +101,8 @@ type conn struct {
 	err     error
 }
 
-// dial connects and greets. The caller has to run or close the connection.
-func dial(ctx context.Context, config *config, address string) (*conn, error) {
+// dial connects, and asks for a shard or [anyShard]. The caller has to run or close the connection.
+func dial(ctx context.Context, config *config, address string, shard int) (*conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, config.connectTimeout)
 	defer cancel()
 	settings, err := config.tlsFor(address)
@@ -117,7 +120,7 @@ func dial(ctx context.Context, config *config, address string) (*conn, error) {
 	}
 	c.input = bufio.NewReaderSize(c, inputBytes)
 	stop := context.AfterFunc(ctx, func() { socket.Close() })
-	err = c.greet(config.token)
+	err = c.greet(config.token, shard)
 	if !stop() {
 		err = errors.New("it has not answered in time")
 	}
@@ -135,9 +138,10 @@ func dial(ctx context.Context, config *config, address string) (*conn, error) {
 	return c, nil
 }
 
-func (c *conn) greet(token string) error {
+func (c *conn) greet(token string, shard int) error {
 	body := wire.GreetingBody(token)
-	frame := wire.Header{Length: uint32(len(body)), Kind: wire.Greet}.Append(nil)
+	frame := wire.Header{Length: uint32(len(body)), Kind: wire.Greet, Stream: uint32(shard + 1)}.
+		Append(nil)
 	if _, err := c.stream.Write(append(frame, body...)); err != nil {
 		return err
 	}
@@ -371,8 +375,11 @@ func (c *conn) lockWithRoom(ctx context.Context, class class, impatient bool) er
 func (c *conn) roundTrip(ctx context.Context, r *request) ([]byte, error) {
 	// decided is set by the reply or by the end of the context, whichever comes first.
 	var decided atomic.Bool
-	replies, abandoned := make(chan reply, 1), r.abandoned
+	replies, abandoned, ended := make(chan reply, 1), r.abandoned, r.ended
 	number, err := c.enqueue(ctx, r, func(answer reply) {
+		if ended != nil {
+			ended()
+		}
 		if !decided.Swap(true) {
 			replies <- answer
 		} else if abandoned != nil && answer.err == nil {
@@ -380,6 +387,9 @@ func (c *conn) roundTrip(ctx context.Context, r *request) ([]byte, error) {
 		}
 	})
 	if err != nil {
+		if ended != nil {
+			ended()
+		}
 		return nil, err
 	}
 	c.flush()

@@ -213,13 +213,13 @@ func TestTwelveShards(t *testing.T) {
 			must(q.Put(ctx, make([]byte, bytes)))(t)
 			must(q.Purge(ctx))(t)
 		}
-		used := map[string]bool{}
+		used := 0
 		network.each(func(s *socket) {
 			if s.written.Load() > bytes {
-				used[s.address] = true
+				used++
 			}
 		})
-		return len(used) == 12
+		return used == 12
 	})
 
 	for _, dedup := range []time.Duration{0, time.Hour} {
@@ -277,7 +277,11 @@ func TestShardsThatAreOutOfReachAreServedByTheFirstConnection(t *testing.T) {
 			if address != shared.Address {
 				<-ctx.Done()
 			}
-			return new(net.Dialer).DialContext(ctx, kind, address)
+			conn, err := new(net.Dialer).DialContext(ctx, kind, address)
+			if err != nil {
+				return nil, err
+			}
+			return &socket{Conn: conn, older: true}, nil
 		}))
 	q := must(client.Declare(ctx, newName()))(t)
 	work(ctx, t, q, 1, echo)

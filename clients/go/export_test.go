@@ -38,3 +38,38 @@ func (j *Job) LoseLease(ctx context.Context) error {
 	_, err := held.delivery.release(ctx, held.index, 1)
 	return err
 }
+
+// Handoffs returns how many batches of requests the shards have passed to each other.
+func (c *Client) Handoffs(ctx context.Context) (sum uint64, err error) {
+	body, err := c.do(ctx, &request{kind: wire.Stat, body: wire.NewBody(0)})
+	r := wire.NewReader(body)
+	rows, columns := r.U32(), r.U32()
+	for cell := range rows * columns {
+		if value := r.U64(); cell%columns == 12 {
+			sum += value
+		}
+	}
+	return sum, err
+}
+
+// Routes returns the address that a request for each partition would use, as that request does.
+func (c *Client) Routes() (addresses []string) {
+	if v := c.view.Load(); v != nil {
+		for partition := range v.entry.greeting.Partitions {
+			addresses = append(addresses, c.route(v, uint64(partition)).address)
+		}
+	}
+	return addresses
+}
+
+// IsDirect returns true if each shard has its own connection, and otherwise asks for that.
+func (c *Client) IsDirect() bool {
+	c.Routes()
+	v := c.view.Load()
+	for i := 0; v != nil && i < len(v.links); i++ {
+		if !v.links[i].isDirect.Load() {
+			return false
+		}
+	}
+	return v != nil
+}

@@ -44,7 +44,7 @@ func (q *Queue) openFeed(ctx context.Context, s feedSettings) (*feed, error) {
 				return nil, err
 			}
 		}
-		conn, err := q.client.dialOwn(ctx, wire.PartitionOf(found.id))
+		conn, err := q.client.dialOwn(ctx, wire.PartitionOf(found.id), true)
 		if err != nil {
 			return nil, &lostError{cause: err}
 		}

@@ -38,12 +38,16 @@ func seeds(t testing.TB) [][]byte {
 	greeting := wire.Body{}.U16(5).U16(0).U32(1 << 20).U32(1 << 16).U32(4096).U32(1024).
 		U32(8 << 20).U32(15_000).U32(1).U8(1).Text("a").U32(2).U16(0).
 		U64(7).U64(8).U8(1).U8(1).Text("b")
-	if _, err := wire.ParseGreeting(greeting); err != nil {
-		t.Fatal(err)
+	identified := append(wire.Body{}.U16(6), greeting[2:]...).
+		U64(9).U64(1).U64(2).U64(3).U8(1).Text("0").U8(1).Text("c")
+	for _, body := range [][]byte{greeting, identified} {
+		if _, err := wire.ParseGreeting(body); err != nil {
+			t.Fatal(err)
+		}
 	}
 	trailer := "\x00\x00\x00\x01n\x00\x00\x00\x06String\x01\x00\x00\x00\x01v"
 	m := NewMessage([]byte("body"+trailer), Header(headerTrailer, "21"), Key("k"), Priority(1))
-	bodies := [][]byte{greeting, takeReply([]Message{m})}
+	bodies := [][]byte{greeting, identified, takeReply([]Message{m})}
 	frames := recordedFrames(t)
 	for _, name := range slices.Sorted(maps.Keys(frames)) {
 		if strings.HasSuffix(name, "-reply") {
@@ -66,7 +70,7 @@ func takeReply(messages []Message) []byte {
 func parseAsEach(t *testing.T, body []byte) {
 	if g, err := wire.ParseGreeting(body); err == nil {
 		for partition := range uint64(256) {
-			_ = g.Shards[g.ShardOf(partition)]
+			newView(1, &conn{greeting: g}).addressesOf(g.ShardOf(partition))
 		}
 	}
 	if receipts, err := parseReceipts(body, 2, false); err == nil && len(receipts) != 2 {

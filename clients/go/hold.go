@@ -30,6 +30,8 @@ type heldLine struct {
 
 type heldConn struct {
 	*conn
+	// beside is the connection that other requests used when this one was opened.
+	beside *conn
 	// awaited counts the puts for which a caller waits.
 	awaited atomic.Int64
 	// dropped is true if the unanswered puts had no effect. It needs the lock of the line.
@@ -109,13 +111,16 @@ func (p *heldPut) send(ctx context.Context, r *request) error {
 		return err
 	}
 	defer func() { <-line.lock }()
+	if old := line.conn; old != nil && old.beside != p.shared && old.address != p.shared.address {
+		old.closeIfIdle(errReplaced) // a shortcut has become ready
+	}
 	if line.conn == nil || isClosed(line.conn.closed) {
-		own, err := p.client.dialOwn(ctx, r.partition)
+		own, err := p.client.dialOwn(ctx, r.partition, false)
 		if err != nil {
 			return &lostError{cause: err}
 		}
 		own.endsWhenIdle.Store(true)
-		line.conn = &heldConn{conn: own}
+		line.conn = &heldConn{conn: own, beside: p.shared}
 	}
 	// Waiting for a slot would keep the lock from the withdrawal that frees one.
 	p.conn, p.replies, r.impatient = line.conn, make(chan reply, 1), true

@@ -17,30 +17,38 @@ type greeted struct {
 	address string
 	conn    *conn
 	err     error
+	// isOptional is that of a [dialing].
+	isOptional bool
 }
 
-// greetAll dials all addresses at once, each until it has greeted or the context has ended. The
-// receiver of a connection has to run or close it.
-func (c *Client) greetAll(ctx context.Context, addresses []string) <-chan greeted {
-	outcomes := make(chan greeted)
-	for _, address := range addresses {
-		c.spawn(func() {
-			for pause := 5 * pauseMin; ; pause = min(2*pause, pauseMax) {
-				conn, err := dial(ctx, c.config, address)
-				select {
-				case outcomes <- greeted{address, conn, err}:
-				case <-ctx.Done():
-					if err == nil {
-						conn.close(errReplaced)
-					}
-				}
-				if err == nil || sleep(ctx, pause) != nil {
-					return
-				}
-			}
-		})
+// pass hands the outcome over, or closes its connection if the context has ended.
+func (g greeted) pass(ctx context.Context, outcomes chan<- greeted) {
+	select {
+	case outcomes <- g:
+	case <-ctx.Done():
+		if g.err == nil {
+			g.conn.close(errReplaced)
+		}
 	}
-	return outcomes
+}
+
+// greet dials an address in the background, until it has greeted or the context has ended. The
+// receiver of a connection has to run or close it. For known, see [repeatedIn].
+func (c *Client) greet(
+	ctx context.Context, address string, known *wire.Greeting, outcomes chan<- greeted,
+) {
+	attempts := repeatedIn(known, func(ctx context.Context) (*conn, error) {
+		return dial(ctx, c.config, address, anyShard)
+	})
+	c.spawn(func() {
+		for pause := 5 * pauseMin; ; pause = min(2*pause, pauseMax) {
+			conn, err := c.dialFirst(ctx, attempts)
+			greeted{address: address, conn: conn, err: err}.pass(ctx, outcomes)
+			if err == nil || sleep(ctx, pause) != nil {
+				return
+			}
+		}
+	})
 }
 
 // learnHosts greets the host of a view again from time to time. A greeting lacks the hosts that
@@ -52,7 +60,7 @@ func (c *Client) learnHosts(v *view) {
 		case <-v.entry.closed:
 			return
 		}
-		conn, err := dial(c.ctx, c.config, v.entry.address)
+		conn, err := dial(c.ctx, c.config, v.entry.address, anyShard)
 		if err != nil {
 			continue // requests notice a host that is gone
 		}
@@ -92,7 +100,14 @@ func (c *Client) chooseHost(known *wire.Greeting) (chosen *conn, err error) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	addresses := c.hosts()
-	outcomes, failures := c.greetAll(ctx, addresses), map[string]error{}
+	outcomes, failures := make(chan greeted), map[string]error{}
+	for _, address := range addresses {
+		if len(c.config.seeds) == 1 && address == c.config.seeds[0] {
+			c.greet(ctx, address, known, outcomes)
+		} else {
+			c.greet(ctx, address, nil, outcomes)
+		}
+	}
 	ballot := ballot{seeds: c.config.seeds, known: known}
 	defer func() { ballot.closeAllBut(chosen) }()
 	var timeout <-chan time.Time

@@ -34,9 +34,19 @@ const (
 	// The least time between two attempts of the whole client.
 	connectPause = 100 * time.Millisecond
 
-	// How long a shard's own address may take to greet, and how long it is avoided after a failure.
+	// The pause after a failure that will not pass soon, such as a refused token.
+	failurePause = 10 * time.Second
+
+	// How long the connection to a shard may take. The pause after a failure doubles.
 	shardTimeout = 2 * time.Second
-	shardRetry   = 10 * time.Second
+	linkPauseMin = time.Second
+	linkPauseMax = 30 * time.Second
+	// How long a subscription waits for an address from a greeting, before it also tries the first.
+	shortcutHeadStart = 100 * time.Millisecond
+	// One address may stand for all hosts of a cluster. These are the attempts to get past a silent
+	// host there, and the greetings in search of a certain one.
+	balancedDialsMax  = 4
+	balancedGreetsMax = 8
 	// How long silent hosts are awaited if the answers so far do not decide on a cluster.
 	voteTimeout = 2 * time.Second
 	// The pause before the client asks for the hosts of its cluster again doubles.

@@ -12,6 +12,7 @@ import (
 	"os"
 	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -273,13 +274,19 @@ type network struct {
 	// down refuses new connections, and refused counts them.
 	down    atomic.Bool
 	refused atomic.Int64
+	// older makes the server answer in version 5.
+	older atomic.Bool
+	// only is the one address that can be reached, unless it is empty.
+	only string
 }
 
 type socket struct {
 	net.Conn
-	address string
-	deaf    atomic.Bool
-	mute    atomic.Bool
+	deaf  atomic.Bool
+	mute  atomic.Bool
+	older bool
+	// stalled delays all writes while it is locked.
+	stalled sync.Mutex
 	written atomic.Int64
 	// requests counts the frames of each kind, unless they are encrypted.
 	requests [256]atomic.Int64
@@ -293,12 +300,12 @@ func (n *network) option() ringway.Option {
 		}
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		if n.down.Load() {
+		if n.down.Load() || n.only != "" && address != n.only {
 			n.refused.Add(1)
 			conn.Close()
 			return nil, errors.New("the network is down")
 		}
-		n.sockets = append(n.sockets, &socket{Conn: conn, address: address})
+		n.sockets = append(n.sockets, &socket{Conn: conn, older: n.older.Load()})
 		return n.sockets[len(n.sockets)-1], nil
 	})
 }
@@ -335,7 +342,12 @@ func (s *socket) Read(into []byte) (int, error) {
 }
 
 func (s *socket) Write(bytes []byte) (int, error) {
-	s.written.Add(int64(len(bytes)))
+	s.stalled.Lock()
+	defer s.stalled.Unlock()
+	if s.written.Add(int64(len(bytes))) == int64(len(bytes)) && s.older {
+		bytes = slices.Clone(bytes)
+		bytes[wire.HeaderBytes+6] = 5 // version_max of the greeting
+	}
 	for rest := bytes; len(rest) >= wire.HeaderBytes; { // the client writes whole frames
 		s.requests[rest[4]].Add(1)
 		rest = rest[min(wire.HeaderBytes+int(binary.LittleEndian.Uint32(rest)), len(rest)):]

@@ -183,7 +183,7 @@ func (q *Queue) store(ctx context.Context, from source) ([]Receipt, error) {
 	return with(ctx, q, func(found *foundQueue) ([]Receipt, error) {
 		q.refresh(found)
 		p := putting{found: found, from: from, part: q.turn.Add(1) % found.Parts}
-		receipts, err := p.run(ctx, q.client)
+		receipts, err := p.run(ctx, q)
 		// Messages that a vanished queue may have stored are gone with it.
 		if err != nil && !p.doubted.IsZero() && !refusedWith(err, ErrNoSuchQueue) {
 			return nil, outcomeUnknown(err)
@@ -207,16 +207,25 @@ type putting struct {
 	repeatable bool
 	// doubted is when an attempt was sent that may have been stored. The put stays as it is then.
 	doubted time.Time
+	// flight has to be left, unless it is nil.
+	flight *flight
 }
 
-func (p *putting) run(ctx context.Context, c *Client) ([]Receipt, error) {
-	partition := wire.PartitionOf(p.found.id) + p.part
-	for retry := c.newRetry(); ; {
-		conn, err := retry.conn(ctx, partition)
+func (p *putting) run(ctx context.Context, q *Queue) ([]Receipt, error) {
+	for retry := q.client.newRetry(); ; {
+		v, err := retry.view(ctx)
 		if err != nil {
 			return nil, err
 		}
-		receipts, err := p.attempt(ctx, c, conn)
+		conn, err := p.route(ctx, q, v)
+		if err != nil {
+			return nil, err
+		}
+		receipts, err := p.attempt(ctx, q.client, conn)
+		if p.flight != nil {
+			p.flight.leave()
+			p.flight = nil
+		}
 		if err == nil {
 			return receipts, nil
 		}
@@ -243,6 +252,19 @@ func (p *putting) run(ctx context.Context, c *Client) ([]Receipt, error) {
 	}
 }
 
+// route returns the connection for an attempt. A spread queue has no order to keep, and held puts
+// have a connection of their own.
+func (p *putting) route(ctx context.Context, q *Queue, v *view) (_ *conn, err error) {
+	partition := wire.PartitionOf(p.found.id) + p.part
+	if p.found.Parts > 1 || p.found.holding != nil {
+		return q.client.route(v, partition), nil
+	}
+	if p.flight, err = q.lane.enter(ctx, q.client, v, partition); err != nil {
+		return nil, err
+	}
+	return p.flight.conn, nil
+}
+
 // attempt sends the put once.
 func (p *putting) attempt(ctx context.Context, c *Client, conn *conn) ([]Receipt, error) {
 	holding, intact := p.found.holding, ctx
@@ -266,6 +288,9 @@ func (p *putting) attempt(ctx context.Context, c *Client, conn *conn) ([]Receipt
 	r := request{kind: wire.Put, class: classPut, body: p.fields, tail: p.batch.bytes}
 	var body []byte
 	var err error
+	if p.flight != nil {
+		r.ended, p.flight = p.flight.leave, nil
+	}
 	if holding == nil {
 		body, err = conn.roundTrip(ctx, &r)
 	} else {

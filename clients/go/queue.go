@@ -32,6 +32,7 @@ type Queue struct {
 	finding    chan struct{}
 	refreshing atomic.Bool
 	gatherer   gatherer
+	lane       lane
 	// turn chooses the part of a spread queue for the next put.
 	turn atomic.Uint64
 	// lastLease is that of the latest take, which names the part that has had messages.

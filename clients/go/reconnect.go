@@ -19,7 +19,7 @@ func (c *Client) stayConnected() {
 			_, err := c.currentView(c.ctx)
 			if pause = min(2*pause, pauseMax/2); isWrongSetting(err) {
 				c.config.logger.Warn("ringway: the client cannot connect again", "error", err)
-				pause = shardRetry
+				pause = failurePause
 			}
 			if sleep(c.ctx, pause) != nil {
 				return
@@ -70,7 +70,7 @@ func (c *Client) restoreAll(v *view) {
 			c.config.logger.Warn("ringway: queues are not restored yet, and miss what is published",
 				"count", len(queues), "queue", queues[0].name, "error", failures[0])
 		}
-		if sleep(c.ctx, min(max(age/10, connectPause), shardRetry)) != nil {
+		if sleep(c.ctx, min(max(age/10, connectPause), failurePause)) != nil {
 			return
 		}
 	}

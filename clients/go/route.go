@@ -27,13 +27,6 @@ type view struct {
 	followsRestart atomic.Bool
 }
 
-// link is the way to the own address of a shard.
-type link struct {
-	conn atomic.Pointer[conn]
-	// avoided is set while the address is dialed, and for a while after a failure.
-	avoided atomic.Bool
-}
-
 // connecting is an attempt to get a view, which all requests wait for together.
 type connecting struct {
 	followsFailure bool
@@ -95,14 +88,8 @@ func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
 	c.mu.Lock()
 	if err == nil {
 		c.views++
-		g := entry.greeting
-		v := &view{number: c.views, entry: entry, links: make([]link, len(g.Shards))}
-		v.at, v.restored = time.Now(), make(chan struct{})
+		g, v := entry.greeting, newView(c.views, entry)
 		if c.adoptLocked(entry, v) {
-			// A host of a cluster may only pass the connection on to the shard.
-			if g.Cluster == 0 && g.Shard < len(v.links) {
-				v.links[g.Shard].conn.Store(entry)
-			}
 			c.known, attempt.view = g, v
 			c.view.Store(v)
 			c.spawnLocked(func() { c.restoreAll(v) })
@@ -131,7 +118,7 @@ func (c *Client) adoptLocked(conn *conn, v *view) bool {
 		conn.run()
 		c.mu.Lock()
 		delete(c.conns, conn)
-		wasCurrent := v != nil && c.view.CompareAndSwap(v, nil)
+		wasCurrent := v != nil && conn.err != errReplaced && c.view.CompareAndSwap(v, nil)
 		c.mu.Unlock()
 		if wasCurrent {
 			signal(c.checkConnection)
@@ -159,76 +146,6 @@ func (c *Client) connections() map[*conn]*watched {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return maps.Clone(c.conns)
-}
-
-// route returns the connection to the shard of a partition. Until there is one, it returns the
-// first connection, which serves every queue. So an address that is out of reach delays no request.
-func (c *Client) route(v *view, partition uint64) *conn {
-	shard := v.entry.greeting.ShardOf(partition)
-	link := &v.links[shard]
-	if conn := link.conn.Load(); conn != nil {
-		return conn
-	}
-	if v.entry.greeting.Shards[shard] != "" && !link.avoided.Swap(true) {
-		c.spawn(func() {
-			conn, err := c.dialShard(c.ctx, v, shard)
-			if err != nil {
-				c.config.logger.Debug("ringway: a shard is reached through another one",
-					"shard", shard, "error", err)
-				link.avoided.Store(sleep(c.ctx, shardRetry) != nil)
-				return
-			}
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			if c.adoptLocked(conn, v) {
-				link.conn.Store(conn)
-			}
-		})
-	}
-	return v.entry
-}
-
-func (c *Client) dialShard(ctx context.Context, v *view, shard int) (*conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, shardTimeout)
-	defer cancel()
-	g := v.entry.greeting
-	conn, err := dial(ctx, c.config, g.Shards[shard])
-	if err != nil {
-		return nil, err
-	}
-	// Behind a port mapping, the address can be that of another server.
-	if its := conn.greeting; its.Shard != shard || its.Cluster != g.Cluster ||
-		len(its.Shards) != len(g.Shards) {
-		conn.close(errReplaced)
-		return nil, fmt.Errorf("%s is not the address of shard %d", conn.address, shard)
-	}
-	return conn, nil
-}
-
-// dialOwn returns a connection for one subscription or for held puts, which has to be closed.
-func (c *Client) dialOwn(ctx context.Context, partition uint64) (own *conn, err error) {
-	v, err := c.currentView(ctx)
-	if err != nil {
-		return nil, err
-	}
-	shard := v.entry.greeting.ShardOf(partition)
-	if v.entry.greeting.Shards[shard] != "" {
-		own, _ = c.dialShard(ctx, v, shard) // the first address serves every queue as well
-	}
-	if own == nil {
-		if own, err = dial(ctx, c.config, v.entry.address); err != nil {
-			if ctx.Err() == nil && !errors.Is(err, ErrTooManyConnections) {
-				c.dropView(v)
-			}
-			return nil, c.connectError(err)
-		}
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.adoptLocked(own, nil) {
-		return nil, ErrClosed
-	}
-	return own, nil
 }
 
 // sleep waits for a time, or returns the error of the context.

@@ -3,7 +3,7 @@ package ringway
 import (
 	"context"
 	"errors"
-	"slices"
+	"maps"
 	"sync/atomic"
 	"time"
 
@@ -29,23 +29,33 @@ type watched struct {
 	spare *spare
 }
 
+// host is the far end of connections that fall silent together.
+type host struct {
+	server wire.Server
+	// address stands in for the identity before version 6.
+	address string
+}
+
+func (c *conn) host() host {
+	if c.greeting.HasIdentity() {
+		return host{server: c.greeting.Server}
+	}
+	return host{address: c.address}
+}
+
 // watch notices servers that are gone although their connections are open. It also closes the
 // connections of earlier views when their requests are answered.
 func (c *Client) watch() {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	probing := map[string]chan struct{}{}
+	probing := map[host]chan struct{}{}
 	for {
 		select {
 		case <-ticker.C:
 		case <-c.ctx.Done():
 			return
 		}
-		for address, done := range probing {
-			if isClosed(done) {
-				delete(probing, address)
-			}
-		}
+		maps.DeleteFunc(probing, func(_ host, done chan struct{}) bool { return isClosed(done) })
 		for conn, state := range c.connections() {
 			if state.idleTicks++; conn.received.Load() != state.received {
 				state.idleTicks = 0
@@ -54,9 +64,9 @@ func (c *Client) watch() {
 				conn.endsWhenIdle.Load() && state.idleTicks >= heldIdleTicks {
 				conn.closeIfIdle(errReplaced)
 			}
-			if c.isLate(conn, state) && probing[conn.address] == nil {
+			if c.isLate(conn, state) && probing[conn.host()] == nil {
 				done, received := make(chan struct{}), state.received
-				probing[conn.address] = done
+				probing[conn.host()] = done
 				c.spawn(func() {
 					defer close(done)
 					c.probe(conn, received)
@@ -96,8 +106,18 @@ func (c *Client) probe(silent *conn, received uint64) {
 	defer cancel()
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	outcomes := c.greetAll(ctx, c.hosts(silent.address))
-	ownGreets, otherGreets, moved, ticks := false, false, false, 0
+	outcomes := make(chan greeted)
+	for _, address := range c.hosts(silent.address) {
+		c.greet(ctx, address, nil, outcomes)
+	}
+	ownGreets, otherGreets, moved, ticks, greetings := false, false, false, 0, 1
+	// The address may stand for all hosts, and a greeting may hang at a silent one.
+	greetAgain := func() {
+		if silent.greeting.HasIdentity() && !ownGreets && greetings < balancedGreetsMax {
+			greetings++
+			c.greet(ctx, silent.address, nil, outcomes)
+		}
+	}
 	for silent.received.Load() == received && !isClosed(silent.closed) {
 		if moved || otherGreets && !ownGreets && ticks >= int(ownHostTimeout/tick) {
 			c.leave(silent)
@@ -110,26 +130,37 @@ func (c *Client) probe(silent *conn, received uint64) {
 			}
 			outcome.conn.close(errReplaced)
 			if g := outcome.conn.greeting; g.Cluster == silent.greeting.Cluster {
-				own := outcome.address == silent.address
+				own := silent.hasHostOf(outcome.conn)
 				ownGreets, otherGreets = ownGreets || own, otherGreets || !own
-				moved = !slices.Equal(g.Shards, silent.greeting.Shards)
+				moved = !g.HasShardsOf(silent.greeting) &&
+					!(ownGreets && silent.greeting.HasIdentity())
+			}
+			if outcome.address == silent.address {
+				greetAgain()
 			}
 		case <-ticker.C:
 			ticks++
+			greetAgain()
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// leave ends all connections to the address of a silent one, and the view if it uses that host.
+func (c *conn) hasHostOf(other *conn) bool {
+	if c.greeting.HasIdentity() {
+		return c.greeting.Server == other.greeting.Server
+	}
+	return c.address == other.address
+}
+
+// leave ends all connections to the host of a silent one, and the view if it uses that host.
 func (c *Client) leave(silent *conn) {
-	if v := c.view.Load(); v != nil &&
-		slices.Equal(v.entry.greeting.Shards, silent.greeting.Shards) {
+	if v := c.view.Load(); v != nil && v.entry.greeting.HasShardsOf(silent.greeting) {
 		c.dropView(v)
 	}
 	for conn := range c.connections() {
-		if conn.address == silent.address {
+		if silent.hasHostOf(conn) {
 			conn.close(errTakenOver)
 		}
 	}

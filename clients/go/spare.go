@@ -63,7 +63,7 @@ func (c *Client) spareOf(full *conn) *spare {
 }
 
 func (c *Client) dialSpare(full *conn, state *watched, s *spare) {
-	conn, err := dial(c.ctx, c.config, full.address)
+	conn, err := c.dialFurther(c.ctx, full.greeting, full.address, full.greeting.Shard)
 	c.mu.Lock()
 	if err == nil && c.adoptLocked(conn, state.view) {
 		s.conn = conn
@@ -72,7 +72,7 @@ func (c *Client) dialSpare(full *conn, state *watched, s *spare) {
 	close(s.dialed)
 	if err != nil {
 		c.config.logger.Debug("ringway: requests wait, since a connection has failed", "error", err)
-		sleep(c.ctx, shardRetry)
+		sleep(c.ctx, failurePause)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		state.spare = nil

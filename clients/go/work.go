@@ -75,7 +75,8 @@ func DrainTimeout(d time.Duration) WorkOption {
 // not create the queue: [Client.Declare] does that.
 //
 // A job may take any time, and continues through a restart or a failover of the server. Within one
-// call of Work, a job never overlaps itself or another job of its key or session.
+// call of Work, a job never overlaps itself or another job of its key or session. A goroutine runs
+// many jobs, so a handler has to undo [runtime.LockOSThread] before it returns.
 //
 // The context of a handler has the values of ctx, but does not end with it. When ctx ends, Work
 // drains: it begins no more jobs, and returns nil when the running ones have ended and their

@@ -59,20 +59,22 @@ var le = binary.LittleEndian
 
 // Header is the beginning of a frame. The client does not use streams.
 type Header struct {
-	Length  uint32
-	Kind    Kind
-	Code    uint16
+	Length uint32
+	Kind   Kind
+	Code   uint16
+	// Stream is 0, except in a greeting that asks for a shard.
+	Stream  uint32
 	Request uint32
 }
 
 // Append appends the header to out.
 func (h Header) Append(out []byte) []byte {
-	return Body(out).U32(h.Length).U8(uint8(h.Kind)).U8(0).U16(h.Code).U32(0).U32(h.Request)
+	return Body(out).U32(h.Length).U8(uint8(h.Kind)).U8(0).U16(h.Code).U32(h.Stream).U32(h.Request)
 }
 
 // ParseHeader decodes the header of a reply.
 func ParseHeader(b *[HeaderBytes]byte) (Header, error) {
-	h := Header{le.Uint32(b[0:]), Kind(b[4]), le.Uint16(b[6:]), le.Uint32(b[12:])}
+	h := Header{le.Uint32(b[0:]), Kind(b[4]), le.Uint16(b[6:]), le.Uint32(b[8:]), le.Uint32(b[12:])}
 	if h.Kind&Reply == 0 || b[5] != 0 {
 		return h, ErrMalformed
 	}

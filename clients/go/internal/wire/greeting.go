@@ -2,11 +2,16 @@ package wire
 
 import (
 	"hash/fnv"
+	"slices"
 	"strings"
 )
 
-// Version is the version of the protocol that the client speaks.
-const Version = 5
+// The versions of the protocol that the client speaks.
+const (
+	VersionMin = 5
+	// Version lets a greeting ask for a shard, and its reply identifies the server.
+	Version = 6
+)
 
 // The least limits with which the client can work, and the largest frame that it accepts.
 const (
@@ -18,6 +23,8 @@ const (
 
 // Greeting is the reply to the first request of a connection.
 type Greeting struct {
+	Version int
+	// Shard serves the connection. Invariant: it is an index of Shards.
 	Shard         int
 	FrameBytesMax int
 	InFlightMax   int
@@ -32,18 +39,29 @@ type Greeting struct {
 	Cluster   uint64
 	CreatedMS uint64
 	Hosts     []string
+	// Server and ShardHosts are zero before version 6.
+	Server Server
+	// ShardHosts has the address of each shard's host, or an empty text.
+	ShardHosts []string
+}
+
+// Server says which process answers on a connection, and by which way.
+type Server struct {
+	// Host has the shard, and Via has accepted the connection. Both are 0 for a single server.
+	Host, Via uint64
+	// Start changes when the shards of the host start again.
+	Start uint64
 }
 
 // GreetingBody returns the body of the first request.
 func GreetingBody(token string) []byte {
-	return Body("RWAY").U16(Version).U16(Version).U16(uint16(len(token))).U16(0).Text(token)
+	return Body("RWAY").U16(VersionMin).U16(Version).U16(uint16(len(token))).U16(0).Text(token)
 }
 
 // ParseGreeting decodes the reply to the first request.
 func ParseGreeting(body []byte) (*Greeting, error) {
 	r := NewReader(body)
-	version := r.U16()
-	g := &Greeting{Shard: int(r.U16()), FrameBytesMax: int(r.U32())}
+	g := &Greeting{Version: int(r.U16()), Shard: int(r.U16()), FrameBytesMax: int(r.U32())}
 	payloadBytes, _ := r.U32(), r.U32()
 	g.InFlightMax, g.WaitBytesMax, g.HeartbeatMS = int(r.U32()), r.U32(), r.U32()
 	shards, _ := r.U16(), r.U16()
@@ -56,7 +74,16 @@ func ParseGreeting(body []byte) (*Greeting, error) {
 	for range r.U8() {
 		g.Hosts = append(g.Hosts, r.Text())
 	}
-	valid := r.Err() == nil && version == Version && len(g.Partitions) > 0 &&
+	if g.HasIdentity() {
+		r.U64() // the time of the data directory
+		g.Server = Server{Host: r.U64(), Via: r.U64(), Start: r.U64()}
+		r.Text() // the version of the program
+		for range g.Shards {
+			g.ShardHosts = append(g.ShardHosts, r.Text())
+		}
+	}
+	valid := r.Err() == nil && g.Version >= VersionMin && g.Version <= Version &&
+		len(g.Partitions) > 0 && g.Shard < len(g.Shards) &&
 		g.FrameBytesMax >= frameBytesMin && g.FrameBytesMax <= frameBytesMax &&
 		g.InFlightMax >= inFlightMin && payloadBytes >= payloadBytesMax
 	for _, shard := range g.Partitions {
@@ -66,6 +93,28 @@ func ParseGreeting(body []byte) (*Greeting, error) {
 		return nil, ErrMalformed
 	}
 	return g, nil
+}
+
+// HasIdentity returns true if the server identifies itself, and has one port for all shards.
+func (g *Greeting) HasIdentity() bool { return g.Version >= 6 }
+
+// IsPassedOn returns true if the server says that a follower passes the connection on.
+func (g *Greeting) IsPassedOn() bool { return g.Server.Via != g.Server.Host }
+
+// Trusts returns true if a further connection has reached the same server or cluster, as far as
+// the version of this greeting can tell.
+func (g *Greeting) Trusts(further *Greeting) bool {
+	if further.Cluster != g.Cluster || further.Version < g.Version {
+		return false
+	}
+	return g.Cluster != 0 ||
+		further.Server.Start == g.Server.Start && len(further.Shards) == len(g.Shards)
+}
+
+// HasShardsOf returns true if both greetings have their shards at the same addresses.
+func (g *Greeting) HasShardsOf(other *Greeting) bool {
+	return slices.Equal(g.Shards, other.Shards) &&
+		(g.Version != other.Version || slices.Equal(g.ShardHosts, other.ShardHosts))
 }
 
 // ShardOf returns the shard of a partition. Numbers beyond the last partition count round.
