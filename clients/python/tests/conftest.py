@@ -40,6 +40,12 @@ def proxy(one_port: str) -> Iterator[Proxy]:
 
 
 @pytest.fixture
+def direct(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Requests wait for the connection to their shard, even if a busy host makes that slow."""
+    monkeypatch.setattr("ringway.shortcut.GIVEN_SECONDS", 60)
+
+
+@pytest.fixture
 def name() -> str:
     """A queue's name that no other test uses."""
     return f"test-{next(_numbers)}"

@@ -82,8 +82,11 @@ class Proxy:
     """
 
     def __init__(self, target: str) -> None:
-        host, port = target.split(":")
-        self._target = host, int(port)
+        self.target = target
+        """The server of new connections. While that is away, they are accepted and closed."""
+        self.admits = threading.Event()
+        """While this is cleared, new connections wait for their greeting."""
+        self.admits.set()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._open: set[socket.socket] = set()
         self._broken: set[socket.socket] = set()
@@ -93,6 +96,7 @@ class Proxy:
         self.dropped = 0
         """Bytes of replies that were dropped."""
         self.connections = 0
+        self.turned_away = 0
         self.kept: list[socket.socket] = []
         """Sockets of a test, which are closed with the proxy."""
         threading.Thread(target=self._accept, daemon=True).start()
@@ -115,6 +119,7 @@ class Proxy:
         with suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)  # wakes the thread that accepts
         self._listener.close()
+        self.admits.set()
         while self.kept:
             self.kept.pop().close()
         self.break_connections()
@@ -123,7 +128,14 @@ class Proxy:
         with suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
-                server = socket.create_connection(self._target)
+                self.admits.wait()
+                host, port = self.target.split(":")
+                try:
+                    server = socket.create_connection((host, int(port)))
+                except OSError:
+                    client.close()
+                    self.turned_away += 1
+                    continue
                 self.connections += 1
                 self._open |= {client, server}
                 for pair in ((client, server, False), (server, client, True)):

@@ -199,13 +199,3 @@ def test_a_cancelled_take_loses_nothing(address: str, name: str) -> None:
                     await message.ack()
 
     asyncio.run(cancel())
-
-
-def test_each_shard_has_its_connection(address: str, name: str) -> None:
-    with ringway.connect(address) as client:
-        client.ping()
-        for number in range(8):
-            client.declare(f"{name}-{number}").put(b"x")
-        assert sum(row["connections"] for row in client.stat()) >= 2
-        shards = [line.link.greeting for line in client.carrier.engine.endpoints()]
-        assert sorted(greeting.shard for greeting in shards if greeting) == [0, 1]

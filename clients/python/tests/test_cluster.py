@@ -70,7 +70,7 @@ wait_for(have(0))
 """
 
 
-def start_hosts(stack: ExitStack, at: Path, names: str) -> tuple[list[str], list[int]]:
+def start_hosts(stack: ExitStack, at: Path, names: str, *more: str) -> tuple[list[str], list[int]]:
     """The addresses and process ids of new hosts, which are no members yet."""
     hosts: list[str] = []
     ids: list[int] = []
@@ -78,7 +78,7 @@ def start_hosts(stack: ExitStack, at: Path, names: str) -> tuple[list[str], list
         folder.mkdir()
         flags = ["--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0"]
         flags += "--data", str(folder / "data"), "--cluster-log-bytes", "1048576"
-        hosts.append(stack.enter_context(serving(folder, *flags, started=ids.append)))
+        hosts.append(stack.enter_context(serving(folder, *flags, *more, started=ids.append)))
     return hosts, ids
 
 

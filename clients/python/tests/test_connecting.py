@@ -163,7 +163,7 @@ def test_a_known_server_that_greets_late_is_no_stranger(tmp_path: Path) -> None:
 
 def test_a_server_that_hangs_up() -> None:
     with stranger(lambda _: None) as address:
-        check(address, ringway.NotRingway, "closes connections")
+        check(address, ringway.Unreachable, "closes connections")
 
 
 def test_http() -> None:

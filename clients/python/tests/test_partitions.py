@@ -1,8 +1,9 @@
-"""Requests go to the shard that runs their partition, over one connection for each shard."""
+"""With a server before version 6, requests go to the own port of their partition's shard."""
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Iterable
 from functools import partial
 
@@ -28,6 +29,13 @@ async def shards_of(client: Client, partitions: Iterable[int]) -> list[int]:
     return await asyncio.gather(*asked)
 
 
+async def arrive_at(client: Client, shards: Iterable[int]) -> None:
+    """Repeats requests about the first partitions until these shards answer them."""
+    wanted, end = list(shards), time.monotonic() + 30
+    while (answered := await shards_of(client, range(len(wanted)))) != wanted:
+        assert time.monotonic() < end, answered
+
+
 def test_a_greeting_of_version_2() -> None:
     addresses = ("127.0.0.1:7312", "", "127.0.0.1:7314")
     read = read_greeting(Fields(greeting(2, 1, addresses, SIXTEEN_ON_3)))
@@ -46,10 +54,9 @@ def test_each_shard_has_one_connection(shards: int, partitions: bytes) -> None:
     async def run() -> None:
         async with Plane(shards, partitions) as plane, ringway.aio.connect(plane.address) as client:
             every = range(len(partitions))
-            # The greeting has not arrived yet, so all of them use the first connection.
+            # No request waits for an address that the server has named.
             assert await shards_of(client, every) == [0] * len(partitions)
-            assert plane.connections == 1
-            assert await shards_of(client, every) == list(partitions)
+            await arrive_at(client, partitions)
             for name in ("a", "emails", "invoices/2026-11", "ZZZ"):
                 partition = partition_of_name(name, len(partitions))
                 assert client.carrier.engine.partition_of(name) == partition
@@ -65,7 +72,7 @@ def test_version_1_has_a_partition_for_each_shard() -> None:
     async def run() -> None:
         async with Plane(3, b"", 1) as plane, ringway.aio.connect(plane.address) as client:
             await client.ping()
-            assert await shards_of(client, range(3)) == [0, 1, 2]
+            await arrive_at(client, range(3))
 
     asyncio.run(run())
 
@@ -86,7 +93,7 @@ def test_a_restart_with_another_number_of_shards_and_partitions() -> None:
         plane = Plane(3, SIXTEEN_ON_3)
         async with plane, ringway.aio.connect(plane.address) as client:
             await client.ping()
-            await shards_of(client, range(16))
+            await arrive_at(client, SIXTEEN_ON_3)
             for shards, partitions, first in [
                 (5, TWO_ON_5, 3),
                 (2, bytes([0, 1, 0, 1]), 1),
@@ -94,7 +101,7 @@ def test_a_restart_with_another_number_of_shards_and_partitions() -> None:
             ]:
                 await plane.restart(shards, partitions, first)
                 await client.ping()
-                assert await shards_of(client, range(len(partitions))) == list(partitions)
+                await arrive_at(client, partitions)
                 assert plane.connections == len({first, *partitions})
                 # Ids from before the restart may have a partition that does not exist any more.
                 assert await shards_of(client, [200]) == [first]
@@ -108,18 +115,12 @@ def test_requests_follow_partitions_although_the_first_connection_is_unused() ->
     async def run() -> None:
         plane = Plane(4, bytes([1, 2]))
         async with plane, ringway.aio.connect(plane.address) as client:
-
-            async def arrive_at(shards: list[int]) -> None:
-                answered: list[int] = []
-                while answered != shards:
-                    answered = await shards_of(client, range(2))
-
             await client.ping()
-            await arrive_at([1, 2])
+            await arrive_at(client, [1, 2])
             await plane.restart(4, bytes([3, 1]), 0)
-            await asyncio.wait_for(arrive_at([3, 1]), 30)
+            await arrive_at(client, [3, 1])
             await plane.renumber()
-            await asyncio.wait_for(arrive_at([3, 1]), 30)
+            await arrive_at(client, [3, 1])
 
     asyncio.run(run())
 
@@ -133,7 +134,7 @@ def test_a_subscription_is_changed_on_its_own_connection() -> None:
             engine = client.carrier.engine
             queue = 2 << 24 | 1
             began = asyncio.Event()
-            await client.ping()
+            await arrive_at(client, range(3))
 
             def begin(waiter: Waiter) -> None:
                 hold = partial(engine.hold, queue)
@@ -147,10 +148,12 @@ def test_a_subscription_is_changed_on_its_own_connection() -> None:
             await plane.restart(3, bytes([2, 0, 1]), 0)
             await client.ping()
             await began.wait()
+            await arrive_at(client, [2, 0])
             await client.carrier.call(requests.credit(queue, subscription.id, 5))
             engine.unsubscribe(queue, subscription)
-            # The reply on the subscription's connection comes after that to the unsubscribe.
-            assert await shards_of(client, [0]) == [2]
-            assert not any(endpoint.link.pushes for endpoint in engine.endpoints())
+            end = time.monotonic() + 30
+            while any(endpoint.link.pushes for endpoint in engine.endpoints()):
+                assert time.monotonic() < end
+                await client.ping()
 
     asyncio.run(run())

@@ -58,6 +58,7 @@ def replace_calls(monkeypatch: pytest.MonkeyPatch, **calls: Callable[..., object
     monkeypatch.setattr(loan, "os", SimpleNamespace(**vars(os) | calls))
 
 
+@pytest.mark.usefixtures("direct")
 def test_a_loop_of_puts_does_not_need_the_engine(address: str, name: str) -> None:
     with ringway.connect(address, heartbeat=100) as client:
         queues = [client.declare(f"{name}-{number}") for number in range(6)]

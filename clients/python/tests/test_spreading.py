@@ -19,6 +19,7 @@ import ringway
 import ringway.aio
 
 SHARDS = 12
+pytestmark = pytest.mark.usefixtures("direct")
 
 
 @pytest.fixture(scope="module")

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import socket
+import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +16,7 @@ from typing import Any
 
 import pytest
 from pools import PATIENCE
-from server import Proxy, free_port, serving, until
+from server import PROGRAM, Proxy, free_port, serving, until
 from test_cluster import CONNECT, FORM, start_hosts
 from test_grpc_page import run_with_services
 
@@ -271,6 +273,32 @@ def test_the_first_put_of_a_process_waits_for_a_server_that_starts(tmp_path: Pat
     with closing(mail.app), ThreadPoolExecutor(1) as thread:
         put = thread.submit(mail.put)
         with serving(tmp_path, port=port):
+            assert put.result().state() == "waiting"
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_the_first_put_waits_for_a_server_behind_a_proxy(
+    tmp_path: Path, is_encrypted: bool
+) -> None:
+    """Such a proxy accepts connections while its server is away, and closes them."""
+    port, flags, tls = free_port(), ["--shard-ports=none"], dict[str, Any]()
+    if is_encrypted:
+        subprocess.run([PROGRAM, "cert", "dev", tmp_path], check=True, capture_output=True)
+        flags += f"--cert={tmp_path / 'server.pem'}", f"--key={tmp_path / 'server-key.pem'}"
+        tls.update(tls=True, ca=tmp_path / "ca.pem")
+    proxy = Proxy(f"127.0.0.1:{port}")
+
+    async def ping() -> None:
+        async with ringway.aio.connect(proxy.address, **tls) as client:
+            await client.ping()
+
+    mail = mail_of("mails", proxy.address, connect_timeout=PATIENCE, **tls)
+    with closing(proxy), closing(mail.app), ThreadPoolExecutor(1) as thread:
+        with pytest.raises(ringway.Unreachable, match="closes connections"):
+            asyncio.run(ping())
+        put = thread.submit(mail.put)
+        until(lambda: proxy.turned_away > 2 or put.done())
+        with serving(tmp_path, *flags, port=port):
             assert put.result().state() == "waiting"
 
 

@@ -13,7 +13,7 @@ from typing import Any
 from ringway.connection import Connection
 from ringway.core.clusters import OtherCluster, certain, undisputed
 from ringway.core.link import Abilities, Link
-from ringway.core.replies import Cluster, Greeting
+from ringway.core.replies import Cluster, Greeting, Identity
 from ringway.core.ticket import Ticket
 from ringway.dial import reach, resolve
 from ringway.errors import (
@@ -49,15 +49,20 @@ HOSTS_ENOUGH = 3
 """A client that knows fewer hosts of its cluster asks for them again."""
 LEARN_SECONDS, LEARN_SECONDS_MAX = 0.25, 60
 """The first pause before that, and the limit of its doubling."""
+OWN_GREETINGS_MAX = 8
+"""How often the own address is greeted to find a silent host. It may stand for all hosts."""
 GOODBYE_SECONDS = 2
 """How long the last replies may take; the server allows itself one second."""
 TIMERS_SECONDS = 0.25
 """The interval at which unanswered requests get their timers. Most requests never need one."""
+IDLE = ConnectionLost("it was idle")
+"""The reason for the end of an unused connection. It is never raised."""
+_HANGS_UP = "it closes connections instead of greeting, like a proxy whose server is away"
 
 
 class Endpoint:
-    """Drives a :class:`Link`. ``changed`` is called when it connects, and when the connection
-    ends."""
+    """Drives a :class:`Link`. ``changed`` is called when it connects, when the connection ends,
+    and when replies arrive while a partition is paused."""
 
     def __init__(
         self,
@@ -70,6 +75,10 @@ class Endpoint:
         self.link = Link(settings.token, abilities)
         self.addresses = addresses
         self.is_connecting = False
+        self.peer = ""
+        """The address of the latest connection."""
+        self.deserted: Identity | None = None
+        """The hosts of that connection, if it was left because their cluster has continued."""
         self._settings = settings
         self._hosts = hosts_of(settings.address)
         self._abilities = abilities
@@ -83,7 +92,8 @@ class Endpoint:
         self._will_withdraw = False
         self._loan: Loan | None = None
         self._lone_puts = 0
-        self._peer = ""
+        self._address = ""
+        """The address of the latest attempt."""
 
     def submit(self, ticket: Ticket) -> None:
         """Sends a request together with others of this iteration of the loop. Connects if
@@ -97,8 +107,25 @@ class Endpoint:
         self.link.submit(ticket, self._loop.time())
         self.wake()
 
+    def take_over(self, ticket: Ticket) -> None:
+        """Submits a request that another endpoint has had, with the timer of its deadline."""
+        if ticket.timer and ticket.end != inf:
+            ticket.timer.cancel()
+            ticket.timer = None
+        if not ticket.waiter.done():
+            self.submit(ticket)
+
+    def resume(self, partition: int) -> None:
+        """Sends the requests of a paused partition."""
+        if partition in self.link.paused:
+            del self.link.paused[partition]
+            self.wake()
+
     def lend_or_submit(self, ticket: Ticket) -> Loan | None:
         """Lends the connection if it only carries a loop of puts. Otherwise submits this put."""
+        if ticket.request.partition in self.link.paused:
+            self.submit(ticket)
+            return None
         if self._loan and self._loan.is_free():
             return self._loan
         is_lone = self.link.is_idle() and self._loop.time() - self.link.used < LOAN_SECONDS
@@ -147,8 +174,8 @@ class Endpoint:
         """Checks for requests to send."""
         if self._loan:
             self.recall()
-        if self._task is None and self.link.is_wanted():
-            self._task = self._loop.create_task(self._stay_connected())
+        if self._task is None:
+            self._connect_if_wanted()
         if self.link.waiting and not self._is_flushing:
             self._is_flushing = True
             self._loop.call_soon(self._flush)
@@ -160,7 +187,10 @@ class Endpoint:
             self.link.received(data, self._loop.time())
         except RingwayError as error:
             self._end(error)
+        if self.link.paused:
+            self._loop.call_soon(self._changed)
         if not was_ready and self.link.greeting:
+            self.peer, self.deserted = self._address, None
             self._changed()
             # An error in the same data, or a timeout, may have ended the wait.
             if self._connection and not self._connection.greeted.done():
@@ -196,6 +226,13 @@ class Endpoint:
         if self._connection:
             self._connection.stop_sending()
             self._loop.call_later(GOODBYE_SECONDS, self._connection.close)
+
+    def leave_host(self, silent: Identity) -> None:
+        """Ends a quiet connection to hosts that another endpoint has found to be gone."""
+        self.recall()
+        greeting, silence = self.link.greeting, self.link.silence(self._loop.time())
+        if greeting and greeting.identity == silent and silence >= QUIET_SECONDS:
+            self._give_up()
 
     def abort(self) -> None:
         """Ends the connection at once."""
@@ -242,6 +279,10 @@ class Endpoint:
                 connection.transport.write(data)
                 self.wake()
 
+    def _connect_if_wanted(self) -> None:
+        if self.link.is_wanted():
+            self._task = self._loop.create_task(self._stay_connected())
+
     async def _stay_connected(self) -> None:
         """Keeps a connection while there are requests, with a pause between attempts."""
         while self.link.is_wanted():
@@ -252,7 +293,7 @@ class Endpoint:
             if error is None and self._connection:
                 error = await self._until_it_ends(self._connection)
             self._connection = None
-            self.link.lost(error or ConnectionLost("it was idle"), self._loop.time())
+            self.link.lost(error or IDLE, self._loop.time())
             self._changed()
             self.note_progress()
             if self.link.is_wanted():
@@ -280,7 +321,7 @@ class Endpoint:
         if self.link.greeting:
             return None
         self._hang_up()
-        return await self._try([found[0]])
+        return await self._try([found])
 
     def _others(self, own: str) -> list[str]:
         """The further hosts of the cluster: those that the program gave, and that it has named."""
@@ -289,14 +330,13 @@ class Endpoint:
         return [host for host in hosts if is_cluster and host != own]
 
     async def _first_to_greet(
-        self, hosts: list[str], after: Future[RingwayError | None] | None = None
-    ) -> tuple[str, Greeting] | None:
+        self, hosts: list[str], after: Future[RingwayError | None]
+    ) -> str | None:
         """Greets hosts of the known cluster, as soon as the attempt ``after`` has failed or is
         late."""
-        if after:
-            await first_of(self._loop, [after], LATE_SECONDS)
-            if self.link.greeting:
-                return None
+        await first_of(self._loop, [after], LATE_SECONDS)
+        if self.link.greeting:
+            return None
         asked = {self._loop.create_task(self._greeting_of(host)): host for host in hosts}
         try:
             while asked:
@@ -305,23 +345,39 @@ class Endpoint:
                     host, greeting = asked.pop(task), task.result()
                     known = self._abilities.cluster
                     if isinstance(greeting, Greeting) and known in (None, greeting.cluster):
-                        return host, greeting
+                        return host
             return None
         finally:
             for task in asked:
                 task.cancel()
 
-    async def _is_replaced(self) -> bool:
-        """Whether the cluster continues without the silent peer."""
-        own, began = self._loop.create_task(self._greeting_of(self._peer)), self._loop.time()
+    async def _is_replaced(self, silent: Greeting) -> bool:
+        """Whether the cluster continues without the host that has sent this greeting."""
+        loop = self._loop
+        asked = {loop.create_task(self._greeting_of(it)): it for it in self._others(self.peer)}
+        own_left, own_due = OWN_GREETINGS_MAX if silent.identity else 1, 0.0
+        grace_end, has_others = loop.time() + GRACE_SECONDS, False
         try:
-            if not (found := await self._first_to_greet(self._others(self._peer))):
-                return False
-            if self.link.greeting and self.link.greeting.shards == found[1].shards:
-                await first_of(self._loop, [own], began + GRACE_SECONDS - self._loop.time())
-            return not (own.done() and isinstance(own.result(), Greeting | TurnedAway))
+            while not (has_others and loop.time() >= grace_end):
+                if own_left and loop.time() >= own_due:
+                    asked[loop.create_task(self._greeting_of(self.peer))] = self.peer
+                    own_left, own_due = own_left - 1, loop.time() + LATE_SECONDS
+                until = min(own_due if own_left else inf, grace_end if has_others else inf)
+                if not asked and until == inf:
+                    return False
+                await first_of(loop, asked, None if until == inf else until - loop.time())
+                replies = [(asked.pop(it), it.result()) for it in list(asked) if it.done()]
+                if any(_shows_life(it, silent, host == self.peer) for host, it in replies):
+                    return False
+                for host, reply in replies:
+                    if isinstance(reply, Greeting) and reply.cluster == silent.cluster:
+                        if reply.layout != silent.layout:
+                            return True
+                        has_others, own_due = True, 0 if host == self.peer else own_due
+            return True
         finally:
-            own.cancel()
+            for task in asked:
+                task.cancel()
 
     async def _try(self, addresses: list[str], may_choose: bool = True) -> RingwayError | None:
         """Tries addresses in turn. Returns the reason of a server, or else the last error."""
@@ -348,7 +404,6 @@ class Endpoint:
             else:
                 # The next attempt starts with the address that has worked.
                 self.addresses.sort(key=lambda other: other != address)
-                self._peer = address
                 return None
             if isinstance(error, Unauthorized | TurnedAway):
                 reason = error
@@ -399,6 +454,7 @@ class Endpoint:
     async def _reach(self, address: str) -> None:
         """Connects to the first address of a host at which a Ringway server answers."""
         host, port = host_and_port(address)
+        self._address = address
         self.link.unresolved = host
         targets = await resolve(self._loop, host, port)
         self.link.unresolved = None
@@ -450,14 +506,15 @@ class Endpoint:
                 raise connection.cause
             if isinstance(error, ConnectionLost):
                 hint = "; with --client-ca it needs a valid client certificate" if tls else ""
-                error = self.link.hung_up(hint)
+                error = Unreachable(_HANGS_UP + hint)
             raise error
 
     async def _until_it_ends(self, connection: Connection) -> RingwayError:
         """Checks a connection regularly: whether the peer answers, and whether it is still
         needed."""
         greeting = self.link.greeting
-        usual = greeting.heartbeat if greeting else 15
+        assert greeting, "the connection has greeted"
+        usual = greeting.heartbeat
         if len(self._hosts) > 1:
             usual = min(usual, CLUSTER_HEARTBEAT_SECONDS)
         heartbeat = self._settings.heartbeat or usual
@@ -466,7 +523,7 @@ class Endpoint:
         inquiry: Future[bool] | None = None
         try:
             while True:
-                is_cluster = bool(self._others(self._peer))
+                is_cluster = bool(self._others(self.peer))
                 ends: list[Future[Any]] = [connection.ended]
                 ends += [it for it in (inquiry, learning) if it and not it.done()]
                 pause = min(beat, LATE_SECONDS) if is_cluster else beat
@@ -477,17 +534,17 @@ class Endpoint:
                     return connection.ended.result()
                 if not self.link.is_wanted() and now - self.link.used >= self._settings.idle:
                     connection.close()
-                    return ConnectionLost("it was idle")
+                    return IDLE
                 if not is_cluster or self.link.silence(now) < QUIET_SECONDS:
                     _cancel(inquiry)
                     inquiry = None
                 elif self.link.is_wanted() and not self.link.ping() and not inquiry:
-                    inquiry = self._loop.create_task(self._is_replaced())
-                is_replaced = inquiry and inquiry.done() and inquiry.result()
-                if is_replaced or not self.link.is_alive(now, heartbeat):
-                    connection.close()
-                    self.addresses.append(self.addresses.pop(0))
-                    return ConnectionLost("the server does not answer")
+                    inquiry = self._loop.create_task(self._is_replaced(greeting))
+                if inquiry and inquiry.done() and inquiry.result():
+                    self.deserted = greeting.identity
+                    return self._give_up()
+                if not self.link.is_alive(now, heartbeat):
+                    return self._give_up()
                 self.wake()
         finally:
             _cancel(inquiry)
@@ -497,12 +554,18 @@ class Endpoint:
         """Greets a cluster again while it names few hosts. The other ones may have yet to join or
         start, and the client cannot ask for them any more when its own host has failed."""
         known, pause = self._abilities, LEARN_SECONDS
-        while 0 < len(known.hosts) < HOSTS_ENOUGH and self._peer in self._hosts:
+        while 0 < len(known.hosts) < HOSTS_ENOUGH and self.peer in self._hosts:
             await sleep(self._loop, pause)
             pause = min(2 * pause, LEARN_SECONDS_MAX)
-            found = await self._greeting_of(self._peer)
+            found = await self._greeting_of(self.peer)
             if isinstance(found, Greeting) and found.cluster == known.cluster:
                 known.hosts = found.hosts
+
+    def _give_up(self) -> RingwayError:
+        """Ends a silent connection. The next attempt begins with another address."""
+        self._end(error := ConnectionLost("the server does not answer"))
+        self.addresses.append(self.addresses.pop(0))
+        return error
 
     def _end(self, error: RingwayError) -> None:
         if self._connection:
@@ -512,6 +575,14 @@ class Endpoint:
 def _cancel(task: Future[bool] | None) -> None:
     if task:
         task.cancel()
+
+
+def _shows_life(reply: Greeting | Exception | None, silent: Greeting, is_own: bool) -> bool:
+    """Whether the reply to a greeting comes from the host of a silent connection. Before version 6
+    only the address shows that."""
+    if silent.identity is None:
+        return is_own and isinstance(reply, Greeting | TurnedAway)
+    return isinstance(reply, Greeting) and reply.identity == silent.identity
 
 
 def _why(address: str, refused: Exception) -> RingwayError:
@@ -524,4 +595,6 @@ def _why(address: str, refused: Exception) -> RingwayError:
         return failure(address, refused)
     if isinstance(refused, socket.gaierror | ValueError):
         return NoSuchHost(f"the host of {address} has no address: is its name right? ({refused})")
+    if isinstance(refused, ConnectionResetError | BrokenPipeError):  # in the handshake of TLS
+        return Unreachable(f"{address}: {_HANGS_UP}")
     return Unreachable(f"no server listens on {address}: {refused.strerror or refused}")

@@ -24,7 +24,7 @@ from ringway.core.control import Limited
 from ringway.core.deadline import ANSWER_SECONDS, Deadline, Timeout
 from ringway.core.lease import Lease
 from ringway.core.link import Abilities
-from ringway.core.replies import Delivery, Greeting
+from ringway.core.replies import Delivery
 from ringway.core.requests import Request
 from ringway.core.routing import Spreading, any_part, partition_of_id, partition_of_name
 from ringway.core.subscription import Subscription
@@ -33,7 +33,8 @@ from ringway.endpoint import Endpoint
 from ringway.errors import ClientClosed, DeadlineExceeded, NoSuchLease, NoSuchQueue
 from ringway.loan import Loan
 from ringway.mailbox import Mailbox
-from ringway.settings import Settings, hosts_of
+from ringway.router import Router
+from ringway.settings import Settings
 from ringway.waits import Loop, first_of
 
 log = logging.getLogger("ringway")
@@ -65,12 +66,8 @@ class State(enum.Enum):
 
 
 class Engine:
-    """Sends each request to the endpoint of the shard that runs its partition.
-
-    The first endpoint has the client's address, and serves the shard that answered there. Endpoints
-    of further shards are created when a queue of theirs is used. If a shard's own address cannot be
-    reached, they use the client's address, since any connection serves any queue.
-    """
+    """Sends each request to the endpoint that the router chooses, and keeps subscriptions and
+    leases."""
 
     def __init__(self, settings: Settings, loop: Loop) -> None:
         self.state = State.IDLE
@@ -89,14 +86,10 @@ class Engine:
         self._producer = secrets.randbits(64)
         self._batches = count()
         self._abilities = Abilities()
-        self._first = self._endpoint(hosts_of(settings.address), self._changed)
-        self._first_shard = 0
-        self._further: dict[str, Endpoint] = {}
-        """The endpoints of further shards by their addresses, since their numbers can change."""
-        self._apart: dict[Endpoint, Endpoint] = {}
-        """For an endpoint, a second one whose connection may be ended to withdraw a held put."""
-        self._greeting: Greeting | None = None
-        """The latest greeting of the first endpoint. It stays valid without a connection."""
+        self._router = Router(settings, loop, self._abilities, self._changed)
+        self._endpoint_of = self._router.endpoint_of
+        self._apart: dict[int | None, Endpoint] = {}
+        """For a shard, an endpoint whose connection may be ended to withdraw a held put."""
         self._ready: set[Endpoint] = set()
         self.mailbox = Mailbox(self, loop)
         self.fetched: weakref.WeakSet[Lease] = weakref.WeakSet()
@@ -133,12 +126,12 @@ class Engine:
         if self._is_closing:
             self.start(put, timeout, waiter)
             return
-        usual = self._endpoint_of(put)
-        if usual not in self._apart:
-            self._apart = {at: one for at, one in self._apart.items() if one.is_in_use()}
-            self._apart[usual] = self._endpoint(usual.addresses[:], lambda: None)
-            self._apart[usual].link.was_there = True
-        self._apart[usual].submit(Ticket(put, waiter, self.deadline(timeout).end(put.wait)))
+        shard = self._router.shard_of(put.partition)
+        self._apart = {at: one for at, one in self._apart.items() if one.is_in_use()}
+        if shard not in self._apart:
+            endpoint = self._apart[shard] = self._second_endpoint()
+            endpoint.link.was_there, endpoint.link.shard = True, shard
+        self._apart[shard].submit(Ticket(put, waiter, self.deadline(timeout).end(put.wait)))
 
     def withdraw(self, put: Request[Any]) -> None:
         """Takes a held put back. An old server drops one only at the end of its connection, so
@@ -195,7 +188,7 @@ class Engine:
         if self._abilities.finish is not None or self._is_closing:
             waiter.set_result(None)
             return
-        endpoint = self._endpoint(self._first.addresses[:], lambda: None)
+        endpoint = self._second_endpoint()
 
         def ended(_: object) -> None:
             if not all(ticket.waiter.done() for ticket in tickets):
@@ -243,16 +236,15 @@ class Engine:
         if self._is_closing:
             subscription.set_exception(ClientClosed("the client was closed"))
             return
-        endpoint = self._endpoint_of(subscription.request)
         ticket = Ticket(subscription.request, subscription)
         if (seconds := deadline.left()) != inf:
-            self._loop.call_later(seconds, self._begin_or_end, endpoint, ticket, subscription)
-        endpoint.submit(ticket)
+            self._loop.call_later(seconds, self._begin_or_end, ticket, subscription)
+        self._endpoint_of(subscription.request).submit(ticket)
 
-    def _begin_or_end(self, endpoint: Endpoint, ticket: Ticket, subscription: Subscription) -> None:
+    def _begin_or_end(self, ticket: Ticket, subscription: Subscription) -> None:
         """Handles the end of the time in which a subscription has to begin."""
         if not subscription.opened.done():
-            endpoint.link.expire(ticket)
+            self._router.holder_of(ticket).link.expire(ticket)
             subscription.closed = True
 
     def next(self, subscription: Subscription, wait: float, waiter: Waiter) -> None:
@@ -363,16 +355,16 @@ class Engine:
 
     def endpoints(self) -> set[Endpoint]:
         """The endpoints of the shards."""
-        return {self._first, *self._further.values()}
+        return self._router.endpoints()
 
     def at_part(self, request: Request[Any], queue: int, part: int) -> None:
         """Directs a new request to the shard of a part of its queue."""
-        if part and (greeting := self._greeting):
+        if part and (greeting := self._router.greeting):
             request.partition = (partition_of_id(queue) + part) % len(greeting.partitions)
 
     def partition_of(self, name: str) -> int | None:
         """The partition of queues with this name; None before the server's first greeting."""
-        greeting = self._greeting
+        greeting = self._router.greeting
         return partition_of_name(name, len(greeting.partitions)) if greeting else None
 
     async def close(self, timeout: float) -> None:
@@ -381,6 +373,7 @@ class Engine:
             return
         self._is_closing = True
         self.recall()
+        self._router.close()
         self._enter(State.DRAINING)
         endpoints = self.endpoints() | set(self._apart.values())
         self.mailbox.close()
@@ -392,78 +385,23 @@ class Engine:
                     self._return_unread(push)
             endpoint.link.close()
         end = monotonic() + timeout
-        for stop in [self._loop.create_task(endpoint.stop()) for endpoint in endpoints]:
-            await first_of(self._loop, [stop], end - monotonic())
-            stop.cancel()
+        # The first endpoint ends last, since it gets the requests of a shortcut that breaks.
+        for group in (endpoints - {self._router.first}, {self._router.first}):
+            for stop in [self._loop.create_task(endpoint.stop()) for endpoint in group]:
+                await first_of(self._loop, [stop], end - monotonic())
+                stop.cancel()
         for endpoint in endpoints:
             endpoint.link.abort()
             endpoint.abort()
         self._enter(State.CLOSED)
 
-    def _endpoint(self, addresses: list[str], changed: Callable[[], None]) -> Endpoint:
-        return Endpoint(self._settings, self._loop, addresses, changed, self._abilities)
-
-    def _endpoint_of(self, request: Request[Any]) -> Endpoint:
-        """The endpoint of the shard that runs the request's partition.
-
-        The first endpoint also sends requests that any shard can answer, requests before the first
-        greeting, and requests to shards without an address.
-        """
-        if request.subscription:
-            # The server accepts these only on the connection that has the subscription.
-            for endpoint in self.endpoints():
-                if endpoint.link.has(request.subscription):
-                    return endpoint
-        greeting, partition = self._greeting, request.partition
-        # An id from before a restart may have a partition that does not exist any more.
-        if greeting is None or partition is None or partition >= len(greeting.partitions):
-            return self._first
-        shard = greeting.partitions[partition]
-        address = greeting.shards[shard]
-        if shard == self._first_shard or not address:
-            return self._first
-        if address not in self._further:
-            endpoint = self._endpoint(self._ways_to(address), self._changed)
-            # The server has named this address.
-            endpoint.link.was_there = True
-            self._further[address] = endpoint
-        return self._further[address]
-
-    def _ways_to(self, address: str) -> list[str]:
-        """The shard's own address, if it still exists, and the client's address."""
-        is_named = self._greeting and address in self._greeting.shards
-        return ([address] if is_named else []) + hosts_of(self._settings.address)
-
-    def _greeted(self, greeting: Greeting) -> None:
-        """Stores a greeting of the first endpoint. After a restart or a move of partitions, the
-        server may have other shards and partitions."""
-        before, self._greeting = self._greeting, greeting
-        self.loans.clear()
-        if before is None or before.shards != greeting.shards:
-            self._first_shard = greeting.shard
-            # Endpoints of shards that no longer exist complete their requests at the client's
-            # address.
-            self._further = {at: one for at, one in self._further.items() if one.is_in_use()}
-            for address, endpoint in self._further.items():
-                endpoint.addresses = self._ways_to(address)
-
-    def _is_outdated(self) -> bool:
-        """Whether a further shard has greeted with other shards or partitions than the first."""
-        known = self._greeting
-        greetings = (endpoint.link.greeting for endpoint in self._further.values())
-        return known is not None and any(
-            one and (one.shards, one.partitions) != (known.shards, known.partitions)
-            for one in greetings
-        )
+    def _second_endpoint(self) -> Endpoint:
+        """An endpoint with the addresses of the first one, which the router does not know."""
+        addresses = self._router.first.addresses[:]
+        return Endpoint(self._settings, self._loop, addresses, lambda: None, self._abilities)
 
     def _changed(self) -> None:
         """An endpoint has connected, or lost its connection."""
-        first = self._first.link
-        if first.greeting and first.greeting is not self._greeting:
-            self._greeted(first.greeting)
-        if not first.greeting and not first.is_wanted() and self._is_outdated():
-            # Only a request makes the first endpoint connect, and so get a new greeting.
-            self.start(requests.ping(), None, Callback())
         endpoints = self.endpoints()
         ready = {endpoint for endpoint in endpoints if endpoint.link.greeting}
         self.losses += len(self._ready - ready)

@@ -65,7 +65,7 @@ class NoSuchHost(ConnectFailed):
 
 
 class Unreachable(ConnectFailed):
-    """No server listens on that port, or the host does not answer."""
+    """No server listens on that port or behind that proxy, or the host does not answer."""
 
 
 class NotRingway(ConnectFailed):

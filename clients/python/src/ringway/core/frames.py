@@ -27,9 +27,9 @@ class Frame:
     body: bytes
 
 
-def frame(kind: int, request: int, body: bytes = b"") -> bytes:
+def frame(kind: int, request: int, body: bytes = b"", stream: int = 0) -> bytes:
     """A request as a frame."""
-    return HEADER.pack(len(body), kind, 0, 0, 0, request) + body
+    return HEADER.pack(len(body), kind, 0, 0, stream, request) + body
 
 
 class FrameReader:

@@ -93,6 +93,14 @@ class Link:
         """Whether the server has answered before. Requests then wait for it to return."""
         self.adopts = True
         """Whether the next greeting may change the cluster that the client uses."""
+        self.shard: int | None = None
+        """The shard that the greeting asks for."""
+        self.first: Greeting | None = None
+        """For a shortcut: the greeting of the client's first connection. Only ``shard`` of that
+        server is accepted."""
+        self.paused: dict[int, Kind | None] = {}
+        """Partitions whose requests are not sent, since they may move to another link: those of
+        one kind, or all."""
         self.used = 0.0
         self._token = token
         self._reader = FrameReader()
@@ -116,11 +124,47 @@ class Link:
         """Adds requests that are sent before all that wait."""
         self.waiting.extendleft(reversed(tickets))
 
+    def verify(self) -> None:
+        """Lets all requests wait until the connection has answered a ping."""
+        flight = self.flight
+        waiter = Callback(is_obsolete=lambda: self.flight is not flight)
+        self.waiting.appendleft(Ticket(requests.ping(), waiter, is_fence=True))
+
+    def hand_over(self, partition: int | None = None) -> list[Ticket]:
+        """Removes the unsent requests of a partition, or all that another link can send."""
+        if partition is None:
+            tickets, self.waiting, self.paused = self.waiting, deque(), {}
+            return [it for it in tickets if it.request.partition is not None]
+        tickets, self.waiting = self.waiting, deque()
+        moved: list[Ticket] = []
+        for ticket in tickets:
+            moves = ticket.request.partition == partition and not ticket.request.subscription
+            (moved if moves else self.waiting).append(ticket)
+        return moved
+
+    def is_tied(self, partition: int) -> bool:
+        """Whether a partition has to stay here for an unknown time. The end of a subscription must
+        not pass its acknowledgements, nor a put one that a full queue holds."""
+        return any(push.request.partition == partition for push in self.pushes.values()) or any(
+            it.request.wait and it.request.kind == Kind.PUT and it.request.partition == partition
+            for it in self.flight.values()
+        )
+
+    def expects_reply(self, partition: int) -> bool:
+        """Whether a partition has a request in flight that the server answers without a wait."""
+        sent = (ticket.request for ticket in self.flight.values())
+        return any(it.partition == partition and not (it.wait or it.sleeps) for it in sent)
+
+    def holds(self, ticket: Ticket) -> bool:
+        """Whether a request waits here, or is in flight."""
+        return ticket in self.waiting or ticket in self.flight.values()
+
     def opened(self, now: float) -> bytes:
         """Notes a new connection. Returns the greeting to send."""
         self._reader, self._first, self._goodbye = FrameReader(), b"", None
         self._greeted, self._heard = True, now
-        return frame(Kind.GREET, GREETING_NUMBER, requests.greet(self._token).body)
+        stream = 0 if self.shard is None else self.shard + 1
+        return frame(Kind.GREET, GREETING_NUMBER, requests.greet(self._token).body, stream)
 
     def received(self, data: bytes, now: float) -> None:
         """Handles received data. :class:`RingwayError` if the connection is unusable."""
@@ -136,7 +180,7 @@ class Link:
             elif self.greeting is None:
                 if one.code:
                     raise self._turned_away(one)
-                self.greeting = self._of_our_cluster(read_greeting(Fields(one.body)))
+                self.greeting = self._of_our_server(_read(read_greeting, one))
                 self.trouble, self.was_there = None, True
                 self._abilities.has_greeted = True
             else:
@@ -157,6 +201,9 @@ class Link:
                 break
             ticket = self.waiting.popleft()
             if ticket.waiter.done():
+                continue
+            if self.paused and self._is_paused(ticket.request):
+                put_off.append(ticket)
                 continue
             if not ticket.may_be_sent(now):
                 ticket.fail(ConnectionLost("there was no connection again while it was safe"))
@@ -252,12 +299,6 @@ class Link:
             return Unreachable(f"the lookup of {self.unresolved} did not end within the deadline")
         return Unreachable("no connection within the deadline: the host does not answer")
 
-    def hung_up(self, hint: str) -> ConnectFailed:
-        """The error for a connection that has ended before the greeting. A server that ends
-        does that too, and so does a proxy without a server."""
-        kind = Unreachable if self._abilities.has_greeted else NotRingway
-        return kind(f"it closes connections instead of greeting{hint}")
-
     def pause(self) -> float:
         """Seconds before the next attempt to connect. They double each time, and vary at random."""
         return min(PAUSE_MAX, PAUSE * 2.0 ** min(self._failures, 16)) * random.uniform(0.5, 1)
@@ -348,7 +389,16 @@ class Link:
             fate = Fate.UNKNOWN if ticket.sendings else Fate.NOT_SENT
             ticket.fail(ClientClosed("the client was closed before the answer came", fate))
 
-    def _of_our_cluster(self, greeting: Greeting) -> Greeting:
+    def _is_paused(self, request: requests.Request[Any]) -> bool:
+        if request.partition is None or request.partition not in self.paused:
+            return False
+        return self.paused[request.partition] in (None, request.kind) and not request.subscription
+
+    def _of_our_server(self, greeting: Greeting) -> Greeting:
+        if first := self.first:
+            is_as_known = greeting.is_of_server(first) and greeting.partitions == first.partitions
+            if not is_as_known or greeting.shard != self.shard:
+                raise ConnectFailed("it leads to another server or shard")
         if greeting.cluster not in (None, self._abilities.cluster):
             if not self.adopts:
                 self._greeted = False

@@ -32,6 +32,17 @@ class Cluster(NamedTuple):
     """When its queues were created. A recovery keeps this."""
 
 
+class Identity(NamedTuple):
+    """Identifies the hosts of a connection. ``host`` and ``via`` are 0 for a single server."""
+
+    host: int
+    """The host whose shard answers."""
+    via: int
+    """The host at which the connection has arrived."""
+    start: int
+    """A random number that changes when the shards of ``host`` start again."""
+
+
 @dataclass(frozen=True, slots=True)
 class Greeting:
     """The server's greeting with its limits and addresses. Times are seconds."""
@@ -45,13 +56,44 @@ class Greeting:
     wait_bytes_max: int
     heartbeat: float
     shards: tuple[str, ...]
-    """The address of each shard; an empty text if it has none."""
+    """The own port of each shard; an empty text if it has none."""
     partitions: tuple[int, ...]
     """The shard that runs each partition."""
     cluster: Cluster | None = None
     """None if the server is too old to name it."""
     hosts: tuple[str, ...] = ()
     """The addresses of the hosts of that cluster."""
+    identity: Identity | None = None
+    """None before version 6."""
+    shard_hosts: tuple[str, ...] = ()
+    """The address of each shard's host; empty texts for a single server."""
+
+    @property
+    def layout(self) -> tuple[tuple[str, ...], tuple[int, ...]]:
+        """Where the shards and their partitions are."""
+        return self.shard_hosts or self.shards, self.partitions
+
+    def is_of_server(self, other: Greeting) -> bool:
+        """Whether both come from one cluster, or from one start of a single server. Before version
+        6 single servers have no identity, so only their numbers of shards can tell them apart."""
+        if (self.version, self.cluster) != (other.version, other.cluster):
+            return False
+        if self.cluster and self.cluster.id:
+            return True
+        return self.identity == other.identity and len(self.shards) == len(other.shards)
+
+    def ways_to(self, shard: int, peer: str) -> list[str]:
+        """The addresses that may lead to a shard more directly than this connection to ``peer``
+        does, with the best one first."""
+        if self.identity is None:
+            return [self.shards[shard]] if shard != self.shard and self.shards[shard] else []
+        host, is_passed_on = self.shard_hosts[shard], self.identity.via != self.identity.host
+        named = [host] if host and host != peer else []
+        if shard == self.shard:
+            return named if is_passed_on else []
+        # One address may stand for all hosts, so the own one does not always lead to this host.
+        is_here = not is_passed_on and host == self.shard_hosts[self.shard]
+        return [peer, *named] if is_here else [*named, peer]
 
 
 def read_greeting(fields: Fields) -> Greeting:
@@ -59,16 +101,26 @@ def read_greeting(fields: Fields) -> Greeting:
     version, shard, frame_max, payload_max, take_max = fields.take("HHIII")
     in_flight_max, wait_bytes_max, heartbeat_ms, shards = fields.take("IIIH2x")
     limits = frame_max, payload_max, take_max, in_flight_max, wait_bytes_max
-    addresses = tuple(fields.text(fields.number("B")) for _ in range(shards))
+    addresses = _texts(fields, shards)
     # In version 1 each shard runs the partition with its own number.
     partitions = tuple(fields.piece(fields.number("H2x")) if version > 1 else range(shards))
     if not partitions or max(partitions) >= shards:
         raise ProtocolBroken("the greeting has no valid list of partitions")
     cluster = Cluster(*fields.take("QQ")) if version > 2 else None
-    count = fields.number("B") if version > 4 else 0
-    hosts = tuple(fields.text(fields.number("B")) for _ in range(count))
-    heartbeat = heartbeat_ms / 1000
-    return Greeting(version, shard, *limits, heartbeat, addresses, partitions, cluster, hosts)
+    hosts = _texts(fields, fields.number("B") if version > 4 else 0)
+    identity = None
+    shard_hosts: tuple[str, ...] = ()
+    if version > 5:
+        identity = Identity(*fields.take("8xQQQ"))
+        shard_hosts = _texts(fields, 1 + shards)[1:]  # after the version of the program
+        if shard >= shards:
+            raise ProtocolBroken("the greeting comes from a shard that it does not list")
+    heartbeat, server = heartbeat_ms / 1000, (cluster, hosts, identity, shard_hosts)
+    return Greeting(version, shard, *limits, heartbeat, addresses, partitions, *server)
+
+
+def _texts(fields: Fields, count: int) -> tuple[str, ...]:
+    return tuple(fields.text(fields.number("B")) for _ in range(count))
 
 
 class Run(NamedTuple):

@@ -26,7 +26,7 @@ from ringway.errors import Fate, InvalidArgument, TooLarge
 T = TypeVar("T")
 U = TypeVar("U")
 
-VERSIONS = 1, 5
+VERSIONS = 1, 6
 """The oldest and the newest version of the protocol that the client speaks."""
 REJECT = 0xFFFF_FFFF
 """The delay of a nack that means: make dead letters."""
