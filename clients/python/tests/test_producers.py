@@ -178,7 +178,7 @@ def test_a_recall_does_not_wait_forever(
         queue = client.declare(name, dedup=600)
         borrow(client, queue)
         monkeypatch.setattr(loan, "RECALL_MILLISECONDS", 5)
-        replace_calls(monkeypatch, read=lambda *_: client.echo(b""))
+        replace_calls(monkeypatch, read=lambda *_: queue.stat() and b"")
         assert queue.put(b"x").duplicate
         assert (stored(queue), client.carrier.engine.losses) == ([b"x"], 1)
 
@@ -241,11 +241,11 @@ def test_threads_and_signals_recall_loans_at_any_time(one_port: str, name: str) 
 
     def disturb() -> None:
         while not stop.wait(random.uniform(0, 0.01)):
-            client.ping() if random.getrandbits(1) else signal.pthread_kill(main, signal.SIGUSR1)
+            queue.stat() if random.getrandbits(1) else signal.pthread_kill(main, signal.SIGUSR1)
 
     with ringway.connect(one_port) as client, ThreadPoolExecutor(1) as thread:
         queue = client.declare(name)
-        before = signal.signal(signal.SIGUSR1, lambda *_: client.ping())
+        before = signal.signal(signal.SIGUSR1, lambda *_: queue.stat())
         disturbing = thread.submit(disturb)
         try:
             placed = [(queue.put(str(number)).sequence, number) for number in range(3000)]

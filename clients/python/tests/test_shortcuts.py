@@ -170,24 +170,23 @@ def test_pipelined_puts_keep_their_order_when_a_late_greeting_is_used(
             await queue.put(b"first")
             puts: list[asyncio.Future[ringway.Placed]] = []
 
-            async def put_until(is_wanted_direct: bool) -> None:
+            async def put_until_direct(losses: int) -> None:
                 """Leaves no moment without a put in flight."""
                 end = time.monotonic() + 30
-                while is_direct(client, queue.name) != is_wanted_direct:
+                while client.carrier.engine.losses < losses or not is_direct(client, queue.name):
                     assert time.monotonic() < end
                     puts.append(asyncio.ensure_future(queue.put(b"job")))
                     await (asyncio.sleep(0) if len(puts) < 500 else puts[-500])
                     await asyncio.sleep(0)
 
             asyncio.get_running_loop().call_later(0.1, proxy.admits.set)
-            await put_until(True)
+            await put_until_direct(losses=0)
             puts += [asyncio.ensure_future(queue.put(b"job")) for _ in range(2000)]
             if dedup:
                 await puts[-1900]
                 [further] = client.carrier.engine._router._shortcuts.values()
                 further.reconnect()
-                await put_until(False)
-                await put_until(True)
+                await put_until_direct(losses=1)
             sequences = [it.sequence for it in await asyncio.gather(*puts)]
             assert sequences == list(range(1, len(puts) + 1))
 
@@ -211,9 +210,10 @@ def test_a_put_does_not_pass_one_that_the_first_connection_still_carries(
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr(connection, "transport", Delaying(delayed))
                 puts = [asyncio.ensure_future(queue.put(b"1"))]
+                await asyncio.to_thread(until, lambda: delayed)
                 proxy.admits.set()
                 [further] = router._shortcuts.values()
-                await asyncio.to_thread(until, lambda: delayed and further.is_ready)
+                await asyncio.to_thread(until, lambda: further.is_ready)
                 puts.append(asyncio.ensure_future(queue.put(b"2")))
                 await asyncio.wait(puts, timeout=0.2)
             transport.write(b"".join(delayed))
@@ -375,12 +375,14 @@ def test_a_host_that_greets_late_is_used_for_its_queues(tmp_path: Path) -> None:
                 os.kill(ids[1], signal.SIGSTOP)
                 asyncio.get_running_loop().call_later(0.4, os.kill, ids[1], signal.SIGCONT)
                 queue = await late.declare(far, dedup=600)
-                while not is_direct(late, far):
+                while not is_direct(late, far) or is_passed_on(way_of(late, far)):
                     await queue.put(b"job")
-                way = way_of(late, far)
-                assert way and way.identity and way.identity.host == way.identity.via
 
         asyncio.run(asyncio.wait_for(use(), 90))
+
+
+def is_passed_on(way: Greeting | None) -> bool:
+    return not (way and way.identity and way.identity.host == way.identity.via)
 
 
 def test_the_identity_of_a_server(one_port: str) -> None:
