@@ -45,6 +45,7 @@ impl<'a> Attribute<'a> {
     pub(crate) const DEDUPLICATION_ID: u8 = 5;
     /// The tag of a header.
     pub(crate) const HEADER: u8 = 6;
+    pub(crate) const BLOB: u8 = 8;
 
     pub(crate) fn decode(reader: &mut Reader<'a>) -> Result<Self, Rejection> {
         let tag = reader.u8()?;

@@ -76,9 +76,37 @@ impl<'a> Record<'a> {
 
     /// The blob that the message names, and its length.
     pub fn blob(&self) -> Option<(BlobId, u64)> {
-        self.attributes().find_map(|attribute| match attribute {
-            Attribute::Blob { id, length } => Some((id, length)),
+        let encoded = self.encoded_attributes().find(|it| it[0] == Attribute::BLOB)?;
+        match Attribute::decode(&mut Reader::new(encoded)) {
+            Ok(Attribute::Blob { id, length }) => Some((id, length)),
             _ => None,
+        }
+    }
+
+    /// Appends the encoded attributes, without the deduplication id, and without the headers whose
+    /// names `keeps` refuses.
+    #[inline]
+    pub fn copy_attributes(&self, out: &mut Vec<u8>, keeps: impl Fn(&[u8]) -> bool) {
+        for encoded in self.encoded_attributes() {
+            let is_kept = match encoded {
+                [Attribute::HEADER, _, _, length, rest @ ..] => {
+                    rest.get(..usize::from(*length)).is_some_and(&keeps)
+                }
+                _ => encoded[0] != Attribute::DEDUPLICATION_ID,
+            };
+            if is_kept {
+                out.extend_from_slice(encoded);
+            }
+        }
+    }
+
+    /// Each attribute with its tag and its length. This does not check its value again.
+    #[inline(always)]
+    fn encoded_attributes(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let mut rest = self.attributes;
+        std::iter::from_fn(move || {
+            let [_, low, high] = *rest.first_chunk()?;
+            rest.split_off(..3 + usize::from(u16::from_le_bytes([low, high])))
         })
     }
 

@@ -44,6 +44,8 @@ impl Abstracts {
         self.last = entry;
         if self.recent.len() >= CHUNK_BYTES {
             self.end_chunk();
+            // The partition is busy, and growing in steps would copy each abstract twice.
+            self.recent.reserve(CHUNK_BYTES + CHUNK_BYTES / 4);
         }
         outcome
     }
@@ -86,8 +88,8 @@ impl Abstracts {
     }
 
     fn end_chunk(&mut self) {
-        if !self.recent.is_empty() {
-            let mut chunk = std::mem::take(&mut self.recent);
+        let mut chunk = std::mem::take(&mut self.recent);
+        if !chunk.is_empty() {
             chunk.shrink_to_fit();
             self.chunk_bytes += chunk.len();
             self.chunks.push((self.last, Arc::new(chunk)));

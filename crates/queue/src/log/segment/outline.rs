@@ -8,7 +8,7 @@ use ringway_protocol::record::{
     ATTEMPTS, CORRELATION, ID, OWNER, PARTS, RECORD_HEADER_BYTES, REPLY_TO, RESTRICTED, RUN,
     SESSION, TASK, TENANT,
 };
-use ringway_protocol::{Attribute, Record, record};
+use ringway_protocol::{Record, record};
 
 use crate::containers::heap::heap;
 use crate::containers::varint::{read_lengths, write_lengths};
@@ -34,8 +34,6 @@ const KEPT_HEADERS: [&str; 12] = [
 pub const PLAIN: &[u8] = &[0; RECORD_HEADER_BYTES];
 /// Bytes of encoded lengths between two marks.
 const MARK_BYTES: usize = 48;
-/// Bytes of an attribute before its value: a tag and a length.
-const ATTRIBUTE_HEADER_BYTES: usize = 3;
 
 /// A place from which the lengths can be decoded.
 #[derive(Clone, Copy, Default, Debug)]
@@ -214,7 +212,7 @@ pub fn visit_records_with(
         let length = records.len() - rest.len();
         let mut count = 1;
         if first.has_attributes() {
-            write_stub(&first, &records[RECORD_HEADER_BYTES..], stub);
+            write_stub(&first, stub);
             visit((count, length as u32), stub);
         } else {
             let header = records.first_chunk::<RECORD_HEADER_BYTES>();
@@ -226,20 +224,11 @@ pub fn visit_records_with(
     }
 }
 
-/// Replaces `stub` by the stub of a record. `encoded` begins with its attributes.
-fn write_stub(record: &Record<'_>, mut encoded: &[u8], stub: &mut Vec<u8>) {
+/// Replaces `stub` by the stub of a record.
+fn write_stub(record: &Record<'_>, stub: &mut Vec<u8>) {
     stub.clear();
     stub.extend_from_slice(PLAIN);
-    for attribute in record.attributes() {
-        let length = usize::from(u16::from_le_bytes([encoded[1], encoded[2]]));
-        let (whole, rest) = encoded.split_at(ATTRIBUTE_HEADER_BYTES + length);
-        encoded = rest;
-        match attribute {
-            Attribute::DeduplicationId(_) => {}
-            Attribute::Header { name, .. } if !KEPT_HEADERS.contains(&name) => {}
-            _ => stub.extend_from_slice(whole),
-        }
-    }
+    record.copy_attributes(stub, |name| KEPT_HEADERS.iter().any(|kept| kept.as_bytes() == name));
     let length = (stub.len() - RECORD_HEADER_BYTES) as u16;
     stub[..2].copy_from_slice(&length.to_le_bytes());
     stub[4..6].copy_from_slice(&length.to_le_bytes());
@@ -252,6 +241,7 @@ mod tests {
     use super::*;
     use crate::log::piece::walk;
     use proptest::prelude::*;
+    use ringway_protocol::Attribute;
 
     proptest! {
         #[test]
