@@ -3,6 +3,7 @@
 //! - [`Client`]: every request of the protocol, one call each, from any number of threads at once.
 //!   Start here.
 //! - [`Queue`]: a queue by its name, with the same requests.
+//! - `Queue::work`: runs a handler for each job, many at a time (feature `tokio`).
 //! - [`Workflow`]: a workflow by its name.
 //! - [`tokio::Client`]: the requests of [`Client`] as `async fn` (feature `tokio`).
 //! - `grpc::Client`: queues over gRPC, for networks that only let HTTP/2 through (feature `grpc`).
@@ -72,6 +73,9 @@ mod observer;
 mod options;
 mod pipeline;
 mod placed;
+#[cfg(feature = "tokio")]
+#[doc(hidden)]
+pub mod pool;
 mod queue;
 mod random;
 mod requests;
@@ -79,6 +83,8 @@ mod taken;
 #[cfg(feature = "tokio")]
 pub mod tokio;
 mod wire;
+#[cfg(feature = "tokio")]
+mod work;
 mod workflow;
 
 pub use address::{complete_address, hide_token, resolve_url};
@@ -130,6 +136,8 @@ pub use wire::inbox::Inbox;
 pub use wire::outbox::{Outbox, Template};
 pub use wire::server::Server;
 pub use wire::socket::Socket;
+#[cfg(feature = "tokio")]
+pub use work::{Drain, Failure, IntoResult, Running, Work};
 pub use workflow::{StartOptions as WorkflowStart, Workflow};
 
 /// Compiles the examples of `docs/client.md`.

@@ -112,6 +112,14 @@ impl<'a> Message<'a> {
         Range { first: self.index, count: 1 }
     }
 
+    /// The message with the payload and the further headers that its blob has.
+    pub(crate) fn with_blob(&self, blob: &'a [u8]) -> Self {
+        let (body, trailer) = blob.split_at(blob.len() - self.record.trailer_bytes());
+        let mut record = self.record.with_trailer(trailer);
+        record.payload = body;
+        Self { record, ..*self }
+    }
+
     /// The id of the job, if it has one.
     pub fn id(&self) -> Option<&'a str> {
         str::from_utf8(self.record.id()?).ok()
@@ -242,20 +250,28 @@ impl Taken {
 
     /// The messages in the order of delivery.
     pub fn messages(&self) -> impl Iterator<Item = Message<'_>> {
+        self.with_offsets().map(|(message, _)| message)
+    }
+
+    /// The record at an offset from [`Taken::with_offsets`].
+    #[cfg(feature = "tokio")]
+    pub(crate) fn record_at(&self, offset: usize) -> Record<'_> {
+        record::first(&self.frame[offset..]).expect("it was read before").0.as_sent()
+    }
+
+    /// The messages, each with the offset of its record.
+    pub(crate) fn with_offsets(&self) -> impl Iterator<Item = (Message<'_>, usize)> {
         let places = self.runs.iter().flat_map(|run| {
             (0..u64::from(run.count)).map(|index| (run.first_sequence + index, run.deliveries))
         });
         let mut rest = &self.frame[self.records_at..];
         let records = std::iter::from_fn(move || {
             let (record, after) = record::first(rest)?;
-            rest = after;
-            Some(record.as_sent())
+            let offset = self.frame.len() - std::mem::replace(&mut rest, after).len();
+            Some((record.as_sent(), offset))
         });
-        (0..).zip(places.zip(records)).map(|(index, ((sequence, deliveries), record))| Message {
-            index,
-            sequence,
-            deliveries,
-            record,
+        (0..).zip(places.zip(records)).map(|(index, ((sequence, deliveries), (record, offset)))| {
+            (Message { index, sequence, deliveries, record }, offset)
         })
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ringway_client::Retry;
+use ringway_client::pool::JobError;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
@@ -27,26 +28,6 @@ pub enum Line {
     Broken(String),
     /// It belongs in the log.
     Log,
-}
-
-/// Why a job has no result, and when it runs again.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub struct JobError {
-    pub error: String,
-    pub traceback: String,
-    pub retry: Retry,
-    /// A lower limit of deliveries than that of the queue; 0 for none.
-    pub deliveries_max: u32,
-    /// Whether SIGTERM or SIGINT has reached the job.
-    pub is_interrupted: bool,
-    /// Whether the job has only asked to run later, which uses no attempt.
-    pub is_postponed: bool,
-}
-
-impl JobError {
-    pub fn new(error: impl Into<String>) -> Self {
-        Self { error: error.into(), ..Self::default() }
-    }
 }
 
 #[derive(Deserialize)]

@@ -100,7 +100,7 @@ impl Pool {
     fn return_overdue(&mut self, now: Instant) {
         let late = self.waiting.iter().take_while(|job| now - job.arrived >= WAIT_MAX);
         // A job that waits for the worker of its session asks the server again before it begins.
-        let may_ask = self.credit.limit_reached.is_none() && self.attempts.are_reported();
+        let may_ask = self.credit.limit_reached.is_none() && self.attempts.consent.is_taken();
         let mut over_burst =
             self.waiting.iter().take_while(|job| now - job.arrived >= LIMITED_WAIT_MAX);
         let mut is_overdue =
@@ -134,9 +134,9 @@ impl Pool {
 
     /// Sends jobs back once the server has the lower credit, so that it does not push them again.
     pub fn give_back(&mut self) {
-        if !self.returning.is_empty() && self.credit.is_in_force() {
+        if !self.returning.is_empty() && self.credit.demand.is_in_force() {
             self.returning.sort_unstable_by_key(|job| job.number);
-            self.settler.give_back(std::mem::take(&mut self.returning));
+            self.settler.give_back(self.returning.drain(..).map(|job| job.claim));
         }
     }
 }

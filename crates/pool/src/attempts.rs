@@ -1,64 +1,26 @@
-//! The limit of attempts of each job, and which jobs the server hears of before they begin.
-//!
-//! The server counts a delivery to a pool only if the job has begun. If the pool is lost, it takes
-//! the oldest first attempts for begun, one for each worker. That is not exact, so a job waits for
-//! the server's reply whenever it could be on its last attempt.
+//! The limit of attempts of each job, and the jobs that wait for the server before they begin.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use ringway_client::tokio::Client;
-use ringway_client::{Code, Error, JobBegin, JobBegun};
+use ringway_client::pool::{Consent, Verdict};
+use ringway_client::{Error, JobBegun};
 use serde::Deserialize;
-use tokio::time::sleep;
 
 use super::assign::LIMITED_WAIT_MAX;
 use super::job::Job;
-use super::pool::{Event, Pool};
-use super::source::PAUSE;
-
-/// How long the pool does not report to a server that has not understood a report.
-const UPGRADE_EVERY: Duration = Duration::from_secs(10);
+use super::pool::Pool;
 
 /// The limits of attempts of the tasks that have one, by their names.
 pub type TaskLimits = HashMap<String, u32>;
 
 /// The jobs that wait for the server's reply, and the facts that decide which ones have to.
 pub struct Attempts {
-    client: Client,
-    /// The queue's limit, once it is known; 0 for none.
-    pub queue_limit: Option<u32>,
+    pub consent: Consent<Job>,
     pub task_limits: TaskLimits,
-    /// Whether the server has job control. An older one would end the connection.
-    pub has_control: bool,
-    /// When the server last said that it takes no reports.
-    refused: Option<Instant>,
-    /// The sources and partitions whose subscriptions have begun a job.
-    known: HashSet<(usize, usize)>,
     /// The jobs that wait for a reply, each with the worker that is reserved for it.
     pub asking: Vec<(usize, Job)>,
-}
-
-impl Attempts {
-    pub fn new(client: Client) -> Self {
-        let (queue_limit, task_limits, has_control, refused, known, asking) = Default::default();
-        Self { client, queue_limit, task_limits, has_control, refused, known, asking }
-    }
-
-    /// Whether the server takes reports. Otherwise each delivery counts as an attempt.
-    pub fn are_reported(&self) -> bool {
-        self.has_control && self.refused.is_none_or(|at| at.elapsed() >= UPGRADE_EVERY)
-    }
-
-    /// Whether the server has accepted a report on this connection.
-    pub fn is_known(&self) -> bool {
-        !self.known.is_empty()
-    }
-}
-
-fn subscription(job: &Job) -> (usize, usize) {
-    (job.lease.source, job.lease.taken.lease.partition())
 }
 
 /// Returns the name of the task that a job's line calls.
@@ -94,42 +56,12 @@ impl Pool {
 
     /// Whether the server has to agree before a job begins.
     pub fn must_ask(&self, job: &Job, now: Instant) -> bool {
-        let attempts = &self.attempts;
-        let may_be_last = job.deliveries > 1
-            || job.own_attempts_max.map_or_else(
-                || job.attempts_max == 1 || attempts.queue_limit.is_none_or(|limit| limit == 1),
-                |limit| limit == 1,
-            );
-        !job.is_reported
-            && (may_be_last
-                || self.is_late(job, now)
-                || !attempts.known.contains(&subscription(job)))
-            && attempts.are_reported()
-    }
-
-    fn report_of(&self, job: &Job) -> JobBegin {
-        JobBegin {
-            lease: job.lease.taken.lease.0,
-            index: job.lease.index,
-            workers: self.workers.len() as u32,
-            attempts_max: job.attempts_max,
-            ..JobBegin::default()
-        }
+        self.attempts.consent.is_needed(job, self.is_late(job, now))
     }
 
     /// Reserves an idle worker for a job, and asks the server.
     pub fn ask(&mut self, number: usize, job: Job, now: Instant) {
-        let report = JobBegin { is_late: self.is_late(&job, now), ..self.report_of(&job) };
-        let (client, events) = (self.attempts.client.clone(), self.events.clone());
-        let (queue, of_job) = (job.lease.taken.queue, job.number);
-        tokio::spawn(async move {
-            let reply = client.begin_job(queue, &report).await;
-            if reply.as_ref().is_err_and(|error| !is_too_old(error)) {
-                // The job returns to the queue, and would come back at once.
-                sleep(PAUSE).await;
-            }
-            events.send(Event::Begun(of_job, reply));
-        });
+        self.attempts.consent.ask(&job, self.is_late(&job, now));
         self.workers[number].is_reserved = true;
         self.attempts.asking.push((number, job));
     }
@@ -139,25 +71,14 @@ impl Pool {
         let Some((number, mut job)) = self.stop_asking(|job| job.number == of_job).pop() else {
             return;
         };
-        match reply {
-            Ok(JobBegun::Noted) => {
-                self.attempts.known.insert(subscription(&job));
-                job.is_reported = true;
-            }
-            Err(error) if is_too_old(&error) => {
-                log::debug!("the pool fetches no jobs in advance: {error}");
-                self.attempts.refused = Some(Instant::now());
-            }
-            Ok(JobBegun::Stale) => return,
-            Ok(JobBegun::Cancelled) => return self.returning.push(job),
-            Ok(JobBegun::Limited) => {
+        match self.attempts.consent.note(&mut job, reply) {
+            Verdict::Begin => {}
+            Verdict::Forget => return,
+            Verdict::Return => return self.returning.push(job),
+            Verdict::Limited => {
                 self.credit.note_limit_reached();
                 self.returning.push(job);
                 return self.returning.extend(self.waiting.drain(..));
-            }
-            Err(error) => {
-                log::debug!("job {} cannot begin: {error}", job.identity.sequence);
-                return self.returning.push(job);
             }
         }
         job.arrived = Instant::now();
@@ -177,36 +98,17 @@ impl Pool {
 
     /// Notes that the subscriptions of a source have ended. Returns its jobs that wait for a reply.
     pub fn forget_subscriptions(&mut self, source: usize) -> impl Iterator<Item = Job> + use<> {
-        self.attempts.known.retain(|(of_source, _)| *of_source != source);
-        self.attempts.refused = None;
+        self.attempts.consent.forget(source);
         self.stop_asking(|job| job.lease.source == source).into_iter().map(|(_, job)| job)
     }
 
-    /// Reports the jobs that have run since the last look, so that their attempts are shown and
-    /// counted also after a restart of the server.
+    /// Reports the jobs that have run since the last look.
     pub fn report_running(&mut self, since: Duration) {
-        if !self.attempts.are_reported() {
-            return;
-        }
-        for number in 0..self.workers.len() {
-            let worker = &self.workers[number];
-            let Some(job) = worker.jobs.front().filter(|job| !job.is_reported) else { continue };
-            if worker.since.elapsed() < since || !worker.has_begun() {
-                continue;
+        for worker in &mut self.workers {
+            let is_new = worker.jobs.front().is_some_and(|job| !job.is_reported);
+            if is_new && worker.since.elapsed() >= since && worker.has_begun() {
+                self.attempts.consent.report_running(&mut worker.jobs[0]);
             }
-            let report = JobBegin { is_running: true, ..self.report_of(job) };
-            let (client, queue) = (self.attempts.client.clone(), job.lease.taken.queue);
-            self.workers[number].jobs[0].is_reported = true;
-            tokio::spawn(async move {
-                if let Err(error) = client.begin_job(queue, &report).await {
-                    log::debug!("a running job was not reported: {error}");
-                }
-            });
         }
     }
-}
-
-/// Whether the server, or a member of its cluster, is too old for a request.
-pub fn is_too_old(error: &Error) -> bool {
-    matches!(error.code(), Some(Code::InvalidOption | Code::Unsupported))
 }

@@ -1,13 +1,11 @@
 //! How many jobs the server may send: one for each worker that can begin one, and more only while
 //! jobs are so fast that the workers would wait for the network.
 
-use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use tokio::sync::watch;
+use ringway_client::pool::{Demand, MAIN};
 
 use super::pool::Pool;
-use super::source::MAIN;
 use super::worker::State;
 
 /// Most jobs that the pool has in advance.
@@ -21,10 +19,9 @@ const LIMIT_REACHED: Duration = Duration::from_secs(10);
 const REDELIVERY: Duration = Duration::from_secs(2);
 
 /// The credit of the pool, and the figures from which it follows.
+#[derive(Default)]
 pub struct Credit {
-    wanted: watch::Sender<u32>,
-    /// The highest credit that the server may have for each source.
-    pub granted: HashMap<usize, u32>,
+    pub demand: Demand,
     /// When the subscription to the pool's queue began.
     pub attached: Option<Instant>,
     /// Whether the first question about limits is over. An old server ends the connection because
@@ -46,30 +43,6 @@ pub struct Credit {
 }
 
 impl Credit {
-    pub fn new(wanted: watch::Sender<u32>) -> Self {
-        let (granted, attached, is_watched, is_limited, limit_reached) = Default::default();
-        let (fast, slow, prefetch, held, blocked) = Default::default();
-        Self {
-            wanted,
-            granted,
-            attached,
-            is_watched,
-            is_limited,
-            limit_reached,
-            fast,
-            slow,
-            prefetch,
-            held,
-            blocked,
-        }
-    }
-
-    /// Whether the server sends no more jobs than the pool wants.
-    pub fn is_in_force(&self) -> bool {
-        let wanted = *self.wanted.borrow();
-        self.granted.values().all(|granted| *granted <= wanted)
-    }
-
     /// Lets no job wait in the pool for a while.
     pub fn note_limit_reached(&mut self) {
         self.limit_reached = Some(Instant::now());
@@ -88,7 +61,7 @@ impl Pool {
         let credit = &mut self.credit;
         credit.limit_reached.take_if(|at| now - *at >= LIMIT_REACHED);
         // Otherwise the loss of the pool would cost these jobs an attempt.
-        let is_known = self.attempts.are_reported() && self.attempts.is_known();
+        let is_known = self.attempts.consent.is_taken() && self.attempts.consent.is_known();
         let may_wait = is_known && credit.limit_reached.is_none();
         let (fast, slow) = (std::mem::take(&mut credit.fast), std::mem::take(&mut credit.slow));
         // As many as the workers do until the next look. Slightly fewer are not worth a request.
@@ -125,6 +98,6 @@ impl Pool {
             true => places + credit.prefetch + credit.held + credit.blocked,
             false => 0,
         };
-        credit.wanted.send_if_modified(|credit| std::mem::replace(credit, wanted) != wanted);
+        credit.demand.set(wanted);
     }
 }

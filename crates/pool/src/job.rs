@@ -2,135 +2,42 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::hash::{Hash, Hasher};
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::time::Instant;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ringway_client::{Message, QueueId, Range, Taken};
-use ringway_protocol::record::{CORRELATION, PARTS, REPLY_TO, RUN, SESSION};
-use ringway_shards::storage::checksum::{crc32c, crc32c_append};
+use ringway_client::Message;
+use ringway_client::pool::{Claim, Delivered};
+use ringway_protocol::record::{CORRELATION, RUN};
 use serde::Serialize;
 
 /// A message that a worker processes.
 #[derive(Debug)]
 pub struct Job {
-    /// Identifies the job in answers.
-    pub number: u64,
-    pub identity: Identity,
-    pub lease: Lease,
-    pub deliveries: u32,
-    /// The limit of attempts that the message has, and otherwise that of its task or pool, or 0.
-    pub own_attempts_max: Option<u32>,
-    pub attempts_max: u32,
-    /// Whether the server knows that it has begun.
-    pub is_reported: bool,
-    pub key: Option<Box<[u8]>>,
-    pub session: Option<Box<[u8]>>,
-    /// Whether a caller or a workflow waits for the result.
-    pub has_caller: bool,
-    /// Whether the caller accepts messages before the result.
-    pub accepts_progress: bool,
-    /// Whether the server follows the job, so that it wants its result and can cancel it.
-    pub has_id: bool,
-    pub is_cancelled: bool,
-    /// When the pool got it.
-    pub arrived: Instant,
+    /// Its number identifies the job in answers.
+    pub claim: Claim,
     /// The job as a worker gets it.
     pub line: Arc<[u8]>,
 }
 
-/// Recognizes a message that is delivered again.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Identity {
-    queue: QueueId,
-    partition: usize,
-    pub sequence: u64,
-    /// A queue that is only in memory uses its sequences again after a restart.
-    checksum: u32,
-}
-
-impl Hash for Identity {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(self.sequence);
+impl Delivered for Job {
+    fn new(claim: Claim, message: &Message<'_>, _: &[u8]) -> Self {
+        Self { line: line(claim.number, message, message.record.payload).into(), claim }
     }
 }
 
-/// Hashes an identity with one multiplication, since each job is looked up several times. The
-/// server chooses sequences, so producers cannot cause collisions.
-#[derive(Default)]
-pub struct SequenceHasher(u64);
+impl Deref for Job {
+    type Target = Claim;
 
-impl Hasher for SequenceHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        bytes.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
-    }
-
-    fn write_u64(&mut self, number: u64) {
-        self.0 = (self.0 ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
+    fn deref(&self) -> &Claim {
+        &self.claim
     }
 }
 
-/// The right to settle a message.
-#[derive(Clone, Debug)]
-pub struct Lease {
-    /// The delivery, and the message's index there.
-    pub taken: Arc<Taken>,
-    pub index: u32,
-    /// The number of the source that has delivered it.
-    pub source: usize,
-    /// Whether its subscription has ended. It then uses no credit, and may have ended as well.
-    pub is_detached: bool,
-}
-
-impl Lease {
-    pub fn range(&self) -> Range {
-        Range { first: self.index, count: 1 }
-    }
-}
-
-impl Job {
-    /// The job of a message whose record has the whole payload.
-    pub fn new(number: u64, lease: Lease, message: &Message<'_>) -> Self {
-        let (key, payload) = (message.record.traits().key, message.record.payload);
-        let headers = message.record.headers().map(|(_, value)| value);
-        let identity = Identity {
-            queue: lease.taken.queue,
-            partition: lease.taken.lease.partition(),
-            sequence: message.sequence,
-            checksum: headers.chain(key).fold(crc32c(payload), crc32c_append),
-        };
-        Self {
-            number,
-            identity,
-            lease,
-            deliveries: message.deliveries,
-            own_attempts_max: message.record.attempts_max(),
-            attempts_max: 0,
-            is_reported: false,
-            key: key.map(Box::from),
-            session: message.header(SESSION).filter(|session| !session.is_empty()).map(Box::from),
-            has_caller: message.header(REPLY_TO).is_some(),
-            accepts_progress: message.header(PARTS).is_some(),
-            has_id: message.id().is_some(),
-            is_cancelled: false,
-            arrived: Instant::now(),
-            line: line(number, message, payload).into(),
-        }
-    }
-
-    /// Returns true if this job must not begin while `running` runs.
-    pub fn must_follow(&self, running: &Job) -> bool {
-        let content = |job: &Job| (job.identity.sequence, job.identity.checksum);
-        self.key.is_some() && self.key == running.key
-            || self.session.is_some() && self.session == running.session
-            // Its queue has got another id.
-            || running.lease.is_detached && content(self) == content(running)
+impl DerefMut for Job {
+    fn deref_mut(&mut self) -> &mut Claim {
+        &mut self.claim
     }
 }
 

@@ -3,8 +3,9 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `source`, `credit` | gets jobs from the queue, and how many |
-//! | `watch` | cancelled jobs, and whether the queue has limits |
+//! | `credit` | how many jobs the pool gets |
+//! | `old_queues` | jobs that earlier versions have left in other queues |
+//! | `watch` | stops cancelled jobs, and follows the limits of the queue |
 //! | `pool` | the state of a pool, the order of its stages, and its end |
 //! | `assign`, `sessions`, `worker` | which worker gets which job |
 //! | `attempts` | the limit of attempts of a job, and when the server hears that it begins |
@@ -14,10 +15,11 @@
 //! | `launch`, `template` | how a worker process is started |
 //! | `process`, `input`, `output` | the channels of a worker process |
 //! | `job`, `answer` | jobs and answers as lines of text |
-//! | `settle`, `progress` | tells the server the outcomes of jobs |
 //! | `family` | finds and ends all processes that a worker has started |
 //! | `guard` | ends the workers if this process is killed |
 //! | `report` | what `ringway work ls` shows |
+//!
+//! All that a pool says to the server is in the module `pool` of the Rust client.
 
 #![allow(missing_docs, reason = "only the program uses this crate")]
 
@@ -31,15 +33,13 @@ mod input;
 mod job;
 mod launch;
 mod lines;
+mod old_queues;
 mod output;
 mod pool;
 mod process;
-mod progress;
 mod reload;
 pub mod report;
 mod sessions;
-mod settle;
-mod source;
 mod supervise;
 mod template;
 mod unread;
@@ -52,8 +52,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use ringway_client::pool::report::{note_sent, send};
+use ringway_client::pool::{Finder, LEASE, MAIN, PAUSE, Source, Watcher, is_wrong_setting};
 use ringway_client::tokio::Client;
-use ringway_client::{Code, Error, Options};
+use ringway_client::{Code, Options};
 use ringway_command::connect::ServerArguments;
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::output::print_document;
@@ -69,11 +71,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use self::credit::Credit;
 use self::launch::{QUEUE_VARIABLE, Work};
 use self::pool::{Event, Events, Pool, PoolOptions};
-use self::source::{LEASE, MAIN, Source, is_wrong_setting};
-use self::watch::Watcher;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -283,22 +282,25 @@ async fn work(arguments: WorkArguments) -> Outcome {
     };
     allow_files(options.workers as u64 * FILES_PER_WORKER + FILES_BESIDE);
     let (events, mut happened) = unbounded_channel();
-    let (events, (credit, wanted)) = (Events(events), tokio::sync::watch::channel(0));
-    let source = Source {
-        client: client.clone(),
-        queue: name.clone(),
-        group: arguments.group,
+    let mut pool = Pool::new(options, &client, Events(events)).map_err(unable)?;
+    let (credit, news) = (pool.credit.demand.follow(), pool.events.outlet());
+    let (mut sources, wanted) = (JoinSet::new(), Arc::clone(&pool.watch));
+    let watcher =
+        Watcher { client: client.clone(), queue: name.clone(), news: news.clone(), wanted };
+    let (its_client, queue, job_numbers) = (client.clone(), name.clone(), Arc::default());
+    let source = move || Source {
+        client: its_client.clone(),
+        find: finder(its_client.clone(), true),
+        queue: queue.clone(),
+        group: arguments.group.clone(),
         number: MAIN,
-        credit: wanted,
-        events: events.clone(),
-        job_numbers: Arc::default(),
+        credit: credit.clone(),
+        news: news.clone(),
+        job_numbers: Arc::clone(&job_numbers),
     };
-    let mut pool = Pool::new(options, &client, Credit::new(credit), events).map_err(unable)?;
-    let mut sources = JoinSet::new();
-    sources.spawn(source.clone().run());
-    let (address, wanted) = (server.address.clone(), Arc::clone(&pool.watch));
-    sources.spawn(Watcher { source: source.clone(), address, options: connection, wanted }.run());
-    sources.spawn(source.empty_old_queues());
+    sources.spawn(source().run());
+    sources.spawn(watcher.run());
+    sources.spawn(old_queues::empty(source));
     supervise(&mut pool, &mut happened, &mut signals, (&client, &name)).await;
     pool.leave();
     if let count @ 1.. = pool.settler.unconfirmed() {
@@ -309,6 +311,22 @@ async fn work(arguments: WorkArguments) -> Outcome {
     drop((sources, pool));
     tokio::task::yield_now().await;
     refusal.map_or(client.close().await, Err).map_err(failure)
+}
+
+/// Finds a queue. With `creates`, it creates a missing one if the user may do that.
+fn finder(client: Client, creates: bool) -> Finder {
+    let find = move |client: Client, name: String| async move {
+        match client.open(&name).await {
+            Err(error) if error.code() == Some(Code::NoSuchQueue) && creates => {
+                match client.declare(&name, None).await {
+                    Err(refusal) if refusal.code() == Some(Code::Forbidden) => Err(error),
+                    declared => declared,
+                }
+            }
+            opened => opened,
+        }
+    };
+    Arc::new(move |name| Box::pin(find(client.clone(), name)))
 }
 
 /// Connects, and tries again for as long as the server is away.
@@ -324,7 +342,7 @@ async fn wait_for_server(address: &str, options: &Options) -> Result<Client, Fai
             }
             Err(_) => {}
         }
-        tokio::time::sleep(source::PAUSE).await;
+        tokio::time::sleep(PAUSE).await;
     }
 }
 
@@ -360,11 +378,11 @@ async fn supervise(
             _ = look.tick() => is_due = true,
             _ = report.tick(), if pool.queue.is_some() && reports.is_empty() => {
                 if let Some(queue) = pool.queue {
-                    let (report, events) = (pool.report(name), pool.events.clone());
-                    reports.spawn(report::send(client.clone(), queue, report, events));
+                    let (report, news) = (pool.report(name), pool.events.outlet());
+                    reports.spawn(send(client.clone(), queue, report, news));
                 }
             }
-            Some(Ok(sent)) = reports.join_next() => note_report(sent, &mut complaint),
+            Some(Ok(sent)) = reports.join_next() => note_sent(sent, &mut complaint),
             Some(event) = happened.recv() => pool.handle(event),
         }
         while let Ok(event) = happened.try_recv() {
@@ -374,15 +392,5 @@ async fn supervise(
             pool.look();
         }
         pool.turn();
-    }
-}
-
-/// Logs a refused report, once for each reason. The source logs a missing server or queue.
-fn note_report(sent: Result<(), Error>, complaint: &mut Option<Code>) {
-    if let Err(error @ Error::Refused { code, .. }) = &sent
-        && *code != Code::NoSuchQueue
-        && complaint.replace(*code) != Some(*code)
-    {
-        log::warn!("the pool cannot report to {}: {error}", report::REPORTS);
     }
 }

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use ringway_client::Retry;
+use ringway_client::pool::JobError;
 
-use super::answer::{JobError, Line};
+use super::answer::Line;
 use super::job::Job;
 use super::pool::Pool;
 use super::worker::{State, Verdict};
@@ -144,7 +145,7 @@ impl Pool {
             self.retire(number);
         }
         match outcome {
-            Ok(result) => self.settler.finish(job, Ok(result)),
+            Ok(result) => self.settler.finish(job.claim, Ok(result)),
             Err(error) if job.is_cancelled || error.is_postponed => self.fail(job, error),
             Err(error) => self.note_error(job, error),
         }

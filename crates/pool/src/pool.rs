@@ -5,14 +5,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringway_client::pool::{Consent, JobError, MAIN, News, Outlet, Settler};
 use ringway_client::tokio::Client;
-use ringway_client::{Error, JobBegun, QueueId};
+use ringway_client::{Error, QueueId};
 use ringway_command::text::several;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::LOOK_EVERY;
-use super::answer::JobError;
 use super::attempts::Attempts;
 use super::credit::Credit;
 use super::family::Families;
@@ -23,8 +23,6 @@ use super::lines::Hints;
 use super::process::{Happening, Process};
 use super::reload::Code;
 use super::sessions::Sessions;
-use super::settle::{Settled, Settler};
-use super::source::MAIN;
 use super::worker::{State, Worker};
 
 /// How long the last requests may take at least, after the last worker has ended.
@@ -49,30 +47,7 @@ pub struct PoolOptions {
 /// What the supervisor reacts to.
 #[derive(Debug)]
 pub enum Event {
-    /// The pool's queue has this id.
-    Found(QueueId),
-    /// The pool cannot work with its settings.
-    Refused(Error),
-    /// The queue has this limit of deliveries.
-    Described(u32),
-    /// Whether the queue has limits; `None` if the question has failed.
-    Watched(Option<bool>),
-    /// The server has no job control.
-    TooOld,
-    /// The jobs with these sequences were cancelled.
-    Cancelled(Option<(QueueId, HashSet<u64>)>),
-    /// A source has subscribed to its queue.
-    Attached(usize),
-    /// The subscription of a source has ended.
-    Detached(usize),
-    /// The subscription of a source has at most this credit.
-    Credit(usize, u32),
-    Jobs(Vec<Job>),
-    /// The long payload of a job could not be read.
-    Unreadable(Box<Job>, Error),
-    /// The server has replied whether the job with this number may begin.
-    Begun(u64, Result<JobBegun, Error>),
-    Settled(Settled),
+    Server(News<Job>),
     /// The load of the user's code with this number has ended.
     Loaded(u64, Box<Result<Launcher, String>>),
     /// A process of a worker was started.
@@ -86,6 +61,12 @@ pub enum Event {
 pub struct Events(pub UnboundedSender<Event>);
 
 impl Events {
+    /// Where the tasks send their news that talk to the server.
+    pub fn outlet(&self) -> Outlet<Job> {
+        let events = self.clone();
+        Outlet::new(move |news| events.send(Event::Server(news)))
+    }
+
     pub fn send(&self, event: Event) {
         if self.0.send(event).is_err() {
             log::debug!("an event has come after the end of the pool");
@@ -109,7 +90,7 @@ pub struct Pool {
     pub options: PoolOptions,
     pub workers: Vec<Worker>,
     pub attempts: Attempts,
-    pub settler: Settler,
+    pub settler: Settler<Job>,
     pub credit: Credit,
     pub code: Code,
     pub guard: Guard,
@@ -139,20 +120,16 @@ pub struct Pool {
 }
 
 impl Pool {
-    pub fn new(
-        options: PoolOptions,
-        client: &Client,
-        credit: Credit,
-        events: Events,
-    ) -> io::Result<Self> {
+    pub fn new(options: PoolOptions, client: &Client, events: Events) -> io::Result<Self> {
         // The guard inherits the mark of the pool.
         let families = Families::new();
+        let consent = Consent::new(client.clone(), events.outlet(), options.workers);
         let mut pool = Self {
             workers: (0..options.workers).map(|_| Worker::new()).collect(),
             options,
-            attempts: Attempts::new(client.clone()),
-            settler: Settler::new(client.clone(), events.clone()),
-            credit,
+            attempts: Attempts { consent, task_limits: Default::default(), asking: Vec::new() },
+            settler: Settler::new(client.clone(), events.outlet()),
+            credit: Credit::default(),
             code: Code::new(),
             guard: Guard::start()?,
             families,
@@ -176,35 +153,7 @@ impl Pool {
 
     pub fn handle(&mut self, event: Event) {
         match event {
-            Event::Found(queue) => {
-                self.queue = Some(queue);
-                self.watch.notify_one();
-            }
-            Event::Watched(is_limited) => self.note_watched(is_limited),
-            Event::TooOld => (self.credit.is_watched, self.attempts.has_control) = (true, false),
-            Event::Cancelled(cancelled) => {
-                self.cancelled = cancelled;
-                self.stop_cancelled();
-            }
-            Event::Refused(error) => {
-                self.refusal = Some(error);
-                self.end();
-            }
-            Event::Described(limit) => self.attempts.queue_limit = Some(limit),
-            Event::Attached(MAIN) => self.credit.attached = Some(Instant::now()),
-            Event::Attached(_) => {}
-            Event::Detached(source) => self.detach(source),
-            Event::Credit(source, credit) => _ = self.credit.granted.insert(source, credit),
-            Event::Jobs(jobs) => self.add(jobs),
-            Event::Unreadable(job, error @ Error::Refused { .. }) => {
-                self.fail(*job, JobError::new(format!("the payload cannot be read: {error}")));
-            }
-            Event::Unreadable(job, error) => {
-                log::warn!("the payload of job {} cannot be read: {error}", job.identity.sequence);
-                self.returning.push(*job);
-            }
-            Event::Begun(job, reply) => self.note_begun(job, reply),
-            Event::Settled(settled) => self.settler.note(settled),
+            Event::Server(news) => self.hear(news),
             Event::Loaded(number, launcher) => self.note_loaded(number, *launcher),
             Event::Started(number, process) => self.note_started(number, process),
             Event::Happened(number, start, happening) => {
@@ -215,13 +164,49 @@ impl Pool {
         }
     }
 
+    fn hear(&mut self, news: News<Job>) {
+        match news {
+            News::Found(queue) => {
+                self.queue = Some(queue);
+                self.watch.notify_one();
+            }
+            News::Watched(is_limited) => self.note_watched(is_limited),
+            News::TooOld => {
+                (self.credit.is_watched, self.attempts.consent.has_control) = (true, false)
+            }
+            News::Cancelled(cancelled) => {
+                self.cancelled = cancelled;
+                self.stop_cancelled();
+            }
+            News::Refused(error) => {
+                self.refusal = Some(error);
+                self.end();
+            }
+            News::Described(limit) => self.attempts.consent.queue_limit = Some(limit),
+            News::Attached(MAIN) => self.credit.attached = Some(Instant::now()),
+            News::Attached(_) => {}
+            News::Detached(source) => self.detach(source),
+            News::Credit(source, credit) => _ = self.credit.demand.granted.insert(source, credit),
+            News::Jobs(jobs) => self.add(jobs),
+            News::Unreadable(job, error @ Error::Refused { .. }) => {
+                self.fail(*job, JobError::new(format!("the payload cannot be read: {error}")));
+            }
+            News::Unreadable(job, error) => {
+                log::warn!("the payload of job {} cannot be read: {error}", job.identity.sequence);
+                self.returning.push(*job);
+            }
+            News::Begun(job, reply) => self.note_begun(job, reply),
+            News::Settled(settled) => self.settler.note(settled),
+        }
+    }
+
     /// Does all that follows from the last events.
     pub fn turn(&mut self) {
         self.retire_outdated();
         self.assign();
         self.adjust_credit();
         self.give_back();
-        self.settler.flush(&self.credit);
+        self.settler.flush(&self.credit.demand);
         self.finish_retired();
         self.start_due();
     }
@@ -240,9 +225,7 @@ impl Pool {
 
     /// Reports that a job has failed.
     pub fn fail(&mut self, job: Job, error: JobError) {
-        let limits = [job.attempts_max, error.deliveries_max];
-        let deliveries_max = limits.into_iter().filter(|limit| *limit > 0).min().unwrap_or(0);
-        self.settler.finish(job, Err(JobError { deliveries_max, ..error }));
+        self.settler.fail(job.claim, error);
     }
 
     /// Adds new jobs. A job that is running or done only gets the new lease.
@@ -252,12 +235,12 @@ impl Pool {
             if self.has_detached || job.deliveries > 1 {
                 let mut running = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
                 if let Some(first) = running.find(|running| running.identity == job.identity) {
-                    (first.lease, first.is_reported) = (job.lease, false);
+                    (first.claim.lease, first.claim.is_reported) = (job.claim.lease, false);
                     continue;
                 }
             }
             if !self.settler.adopt(&job) {
-                (job.arrived, job.attempts_max) = (now, self.attempts_max(&job));
+                (job.claim.arrived, job.claim.attempts_max) = (now, self.attempts_max(&job));
                 self.waiting.push_back(job);
             }
         }
@@ -266,7 +249,7 @@ impl Pool {
     /// Handles the end of a subscription. Another consumer may have its messages by now, so those
     /// that have not begun must not begin.
     fn detach(&mut self, source: usize) {
-        self.credit.granted.remove(&source);
+        self.credit.demand.granted.remove(&source);
         if source == MAIN {
             self.credit.attached = None;
         }
@@ -276,7 +259,7 @@ impl Pool {
         self.waiting = others;
         lost.extend(self.forget_subscriptions(source));
         self.credit.stop_prefetch();
-        self.settler.give_back(lost.into());
+        self.settler.give_back(lost.into_iter().map(|job| job.claim));
         let running = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
         self.settler.detach(source, running.map(|job| &mut job.lease));
         self.has_detached = true;
@@ -312,7 +295,7 @@ impl Pool {
         }
         let has_time = now < ending.until && self.settler.unconfirmed() > 0;
         let is_settled =
-            self.credit.is_in_force() && self.returning.is_empty() && self.settler.is_idle();
+            self.credit.demand.is_in_force() && self.returning.is_empty() && self.settler.is_idle();
         is_settled || !has_time && now - since >= LAST_REQUESTS
     }
 }

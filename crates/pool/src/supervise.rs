@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use ringway_client::Retry;
+use ringway_client::pool::JobError;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::answer::JobError;
 use super::assign::WAIT_MAX;
 use super::family::{kill_group, set_mark};
 use super::lines::Manner;
@@ -229,7 +229,7 @@ impl Pool {
         match verdict {
             Some(Verdict::PoolEnded) => {
                 let retry = Retry::After(Duration::ZERO);
-                self.settler.finish(job, Err(JobError { retry, ..error }));
+                self.settler.finish(job.claim, Err(JobError { retry, ..error }));
             }
             None if self.has_just_got_signal(now) || is_interrupted(status) => {
                 self.interrupted.push((now, job, error));

@@ -30,7 +30,7 @@ const KNOWN_WAIT: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Endpoint<L> {
-    address: String,
+    pub address: String,
     /// The way to a shard; `None` for the address that the program gave.
     pub way: Option<Way>,
     options: Arc<Options>,

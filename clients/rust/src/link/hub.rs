@@ -139,6 +139,12 @@ impl<L: Link> Hub<L> {
         hub
     }
 
+    /// The address that the program gave, without its scheme and its token.
+    #[cfg(feature = "tokio")]
+    pub fn address_given(&self) -> &str {
+        &self.bootstrap.address
+    }
+
     /// An empty batch, which may reuse the memory of an earlier one.
     pub fn spare_batch(&self) -> Batch {
         let mut batches = self.batches.lock().unwrap_or_else(PoisonError::into_inner);

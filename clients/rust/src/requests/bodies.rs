@@ -226,10 +226,7 @@ impl<L: Link> Hub<L> {
     ) -> Result<Message<'b>, Error> {
         let Some((blob, length)) = message.record.blob() else { return Ok(*message) };
         *buffer = self.download(taken, blob, length).await?;
-        let (body, trailer) = buffer.split_at(buffer.len() - message.record.trailer_bytes());
-        let mut record = message.record.with_trailer(trailer);
-        record.payload = body;
-        Ok(Message { record, ..*message })
+        Ok(message.with_blob(buffer))
     }
 
     async fn download(&self, taken: &Taken, blob: BlobId, length: u64) -> Result<Vec<u8>, Error> {

@@ -71,6 +71,17 @@ impl<L: Link> Hub<L> {
         Ok(restored.is_some())
     }
 
+    /// Opens a queue, or restores it if the server has lost it.
+    #[cfg(feature = "tokio")]
+    pub(crate) async fn open_or_restore(&self, name: &str) -> Result<QueueId, Error> {
+        let opened = self.open(name).await;
+        let Some(mut queue) = self.directory.named(name).map(|known| known.id()) else {
+            return opened;
+        };
+        let is_back = self.follow(&mut queue, is_unknown(&opened), self.deadline()).await?;
+        if is_back { self.open(name).await } else { opened }
+    }
+
     /// Restores the queues with bindings if the connection is newer than these. A publish names no
     /// queue that the server could refuse. Returns whether any was restored.
     pub(super) async fn restore_bound(&self, deadline: Deadline) -> Result<bool, Error> {

@@ -19,6 +19,7 @@ mod support;
 mod timeouts;
 #[path = "../../../../tests/common/waiting.rs"]
 mod waiting;
+mod working;
 
 use std::time::Duration;
 

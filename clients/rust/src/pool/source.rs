@@ -1,49 +1,47 @@
 //! Gets jobs from a queue, as many as the pool wants, and waits for the queue if it is not there.
 
-use std::collections::HashSet;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use ringway_client::tokio::{Client, Subscription};
-use ringway_client::{Code, Error, GroupId, Message, QueueId, SubscribeOptions, Taken};
 use ringway_protocol::options::POOL_LEASE_MS;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::job::{Job, Lease};
-use super::pool::{Event, Events};
+use super::{Claim, Delivered, Lease, News, Outlet};
+use crate::tokio::{Client, Subscription};
+use crate::{Code, Error, GroupId, Message, QueueId, SubscribeOptions, Taken};
 
 /// The number of the source for the pool's own queue.
 pub const MAIN: usize = 0;
 /// The longest lease. The connection shows that the pool is alive.
 pub const LEASE: Duration = Duration::from_secs(12 * 3600);
-/// Bytes of messages that the pool may have from its queue, and from each old queue for sessions.
+/// Bytes of messages that the pool may have from its queue, and from each of up to 32 further ones.
+/// A connection can have 8 MiB.
 const BYTES_MAX: u32 = 6 << 20;
-const OLD_BYTES_MAX: u32 = 32 << 10;
-/// How many queues for sessions an earlier version has, and how often they are looked for.
-const OLD_QUEUES: u32 = 32;
-const OLD_QUEUES_EVERY: Duration = Duration::from_secs(10);
-const _: () = assert!(
-    BYTES_MAX + OLD_QUEUES * OLD_BYTES_MAX <= 8 << 20,
-    "a connection can have all of these subscriptions"
-);
+const FURTHER_BYTES_MAX: u32 = 32 << 10;
 /// The pause after an error.
 pub const PAUSE: Duration = Duration::from_millis(500);
 /// How often a source checks that its subscription still has its connection.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
-/// Where jobs come from. Clones share the numbers of jobs.
-#[derive(Clone)]
-pub struct Source {
+/// Returns the id of the queue with a name. It is called before each subscription.
+pub type Finder = Arc<dyn Fn(String) -> Found + Send + Sync>;
+type Found = Pin<Box<dyn Future<Output = Result<QueueId, Error>> + Send>>;
+
+/// Where jobs come from.
+pub struct Source<J> {
     pub client: Client,
     pub queue: String,
+    pub find: Finder,
     pub group: Option<String>,
     /// Identifies it within the pool.
     pub number: usize,
     /// How many jobs the pool wants to have.
     pub credit: watch::Receiver<u32>,
-    pub events: Events,
+    pub news: Outlet<J>,
+    /// The sources of a pool share it.
     pub job_numbers: Arc<AtomicU64>,
 }
 
@@ -60,7 +58,7 @@ pub fn is_wrong_setting(error: &Error) -> bool {
     }
 }
 
-impl Source {
+impl<J: Delivered> Source<J> {
     /// Passes jobs on for as long as the pool runs.
     pub async fn run(mut self) {
         let (mut has_subscribed, mut complaint) = (false, String::new());
@@ -75,9 +73,9 @@ impl Source {
                 }
                 Err(error) => error,
             };
-            self.events.send(Event::Detached(self.number));
+            self.news.send(News::Detached(self.number));
             if self.number == MAIN && !has_subscribed && is_wrong_setting(&error) {
-                return self.events.send(Event::Refused(error));
+                return self.news.send(News::Refused(error));
             }
             if self.number != MAIN && error.code() == Some(Code::NoSuchQueue) {
                 return;
@@ -92,62 +90,25 @@ impl Source {
         }
     }
 
-    /// Earlier versions moved jobs with a session to the queues `NAME.session-[GROUP-]N`. This gets
-    /// the jobs that are left there.
-    pub async fn empty_old_queues(self) {
-        let group = self.group.as_deref().filter(|group| *group != "default");
-        let group = group.map(|group| format!("{group}-")).unwrap_or_default();
-        let prefix = format!("{}.session-{group}", self.queue);
-        let mut joined = HashSet::new();
-        loop {
-            let listed = self.client.list(&prefix).await.unwrap_or_else(|error| {
-                log::debug!("the queues {prefix}N cannot be listed: {error}");
-                Vec::new()
-            });
-            for listed in listed.into_iter().filter(|listed| listed.ready + listed.leased > 0) {
-                let ending = listed.name.strip_prefix(&prefix).and_then(|it| it.parse().ok());
-                if ending.is_some_and(|it: u32| it < OLD_QUEUES && joined.insert(it)) {
-                    log::info!("getting the jobs that an earlier version left in {}", listed.name);
-                    let (queue, number) = (listed.name, MAIN + joined.len());
-                    tokio::spawn(Self { queue, number, group: None, ..self.clone() }.run());
-                }
-            }
-            sleep(OLD_QUEUES_EVERY).await;
-        }
-    }
-
-    /// The credit that the subscription should have. One job at a time keeps old queues in order.
+    /// The credit that the subscription should have. One job at a time keeps further queues in order.
     fn wanted(&mut self) -> u32 {
         let credit = *self.credit.borrow_and_update();
         if self.number == MAIN { credit } else { credit.min(1) }
     }
 
     fn bytes(&self) -> u32 {
-        if self.number == MAIN { BYTES_MAX } else { OLD_BYTES_MAX }
-    }
-
-    /// Finds the queue, or creates it if the user may.
-    async fn find(&self) -> Result<QueueId, Error> {
-        match self.client.open(&self.queue).await {
-            Err(error) if error.code() == Some(Code::NoSuchQueue) && self.number == MAIN => {
-                match self.client.declare(&self.queue, None).await {
-                    Err(refusal) if refusal.code() == Some(Code::Forbidden) => Err(error),
-                    declared => declared,
-                }
-            }
-            opened => opened,
-        }
+        if self.number == MAIN { BYTES_MAX } else { FURTHER_BYTES_MAX }
     }
 
     /// Subscribes as soon as the pool wants jobs. Returns the credit as well.
     async fn subscribe(&mut self) -> Result<(Subscription, u32), Error> {
-        let queue = self.find().await?;
+        let queue = (self.find)(self.queue.clone()).await?;
         let group = match &self.group {
             None => GroupId::DEFAULT,
             Some(group) => self.client.group(queue, group).await?,
         };
         if self.number == MAIN {
-            self.events.send(Event::Found(queue));
+            self.news.send(News::Found(queue));
         }
         let messages = loop {
             match self.wanted() {
@@ -155,7 +116,7 @@ impl Source {
                 messages => break messages,
             }
         };
-        self.events.send(Event::Credit(self.number, messages));
+        self.news.send(News::Credit(self.number, messages));
         let (bytes, lease) = (self.bytes(), Duration::from_millis(POOL_LEASE_MS.into()));
         let options = SubscribeOptions { group, messages, bytes, lease, ..Default::default() };
         Ok((self.client.subscribe(queue, &options).await?, messages))
@@ -173,7 +134,7 @@ impl Source {
         let mut states = self.client.watch();
         // The client subscribes again by itself, so each connection has another id.
         let (mut attachment, mut credit) = ((subscription.id(), 0), Some(credit));
-        self.events.send(Event::Attached(self.number));
+        self.news.send(News::Attached(self.number));
         loop {
             let wanted = self.wanted();
             if credit != Some(wanted) {
@@ -191,9 +152,9 @@ impl Source {
             };
             let now = (subscription.id(), subscription.restored());
             if std::mem::replace(&mut attachment, now) != now {
-                self.events.send(Event::Detached(self.number));
+                self.news.send(News::Detached(self.number));
                 if now.0.is_some() {
-                    self.events.send(Event::Attached(self.number));
+                    self.news.send(News::Attached(self.number));
                     credit = None;
                 }
             }
@@ -217,42 +178,48 @@ impl Source {
             return subscription.credit(wanted, self.bytes()).await;
         }
         if before.is_some_and(|before| before < wanted) {
-            self.events.send(Event::Credit(self.number, wanted));
+            self.news.send(News::Credit(self.number, wanted));
             return subscription.credit(wanted, self.bytes()).await;
         }
-        self.events.send(Event::Credit(self.number, before.unwrap_or(u32::MAX)));
+        self.news.send(News::Credit(self.number, before.unwrap_or(u32::MAX)));
         subscription.credit(wanted, self.bytes()).await?;
         while wanted == 0
             && let Some(taken) = subscription.next(Duration::ZERO).await?
         {
             self.add_jobs(taken).await;
         }
-        self.events.send(Event::Credit(self.number, wanted));
+        self.news.send(News::Credit(self.number, wanted));
         Ok(())
     }
 
     async fn add_jobs(&self, taken: Taken) {
-        let (taken, mut jobs) = (Arc::new(taken), Vec::new());
-        for message in taken.messages() {
+        let (count, arrived) = (taken.count(), Instant::now());
+        let first = self.job_numbers.fetch_add(count.into(), Ordering::Relaxed);
+        let (taken, mut jobs) = (Arc::new(taken), Vec::with_capacity(count as usize));
+        for (message, offset) in taken.with_offsets() {
             let lease = Lease {
                 taken: Arc::clone(&taken),
                 index: message.index,
+                offset,
                 source: self.number,
                 is_detached: false,
             };
-            let number = self.job_numbers.fetch_add(1, Ordering::Relaxed);
-            let job = |message: &Message<'_>| Job::new(number, lease, message);
+            let number = first + u64::from(message.index);
+            let job = |message: &Message<'_>, blob: &[u8]| {
+                J::new(Claim::new(number, lease, message, arrived), message, blob)
+            };
             if message.record.blob().is_none() {
-                jobs.push(job(&message));
+                jobs.push(job(&message, &[]));
                 continue;
             }
             // The jobs before this one do not wait for its payload.
-            self.events.send(Event::Jobs(std::mem::take(&mut jobs)));
-            match self.client.load(&taken, &message, &mut Vec::new()).await {
-                Ok(whole) => jobs.push(job(&whole)),
-                Err(error) => self.events.send(Event::Unreadable(Box::new(job(&message)), error)),
+            self.news.send(News::Jobs(std::mem::take(&mut jobs)));
+            let mut blob = Vec::new();
+            match self.client.load(&taken, &message, &mut blob).await.map(drop) {
+                Ok(()) => jobs.push(job(&message.with_blob(&blob), &blob)),
+                Err(error) => self.news.send(News::Unreadable(Box::new(job(&message, &[])), error)),
             }
         }
-        self.events.send(Event::Jobs(jobs));
+        self.news.send(News::Jobs(jobs));
     }
 }

@@ -4,22 +4,17 @@
 //! result stays here, and settles the message when that is delivered again.
 
 use std::collections::HashMap;
-use std::hash::BuildHasherDefault;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use ringway_client::tokio::Client;
-use ringway_client::{Code, Error, Failed, LeaseId, Outcome, Range, Retry, Settlement, Taken};
-use ringway_command::text::several;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::answer::JobError;
-use super::attempts::is_too_old;
-use super::credit::Credit;
-use super::job::{Identity, Job, Lease, SequenceHasher};
-use super::pool::{Event, Events};
+use super::consent::is_too_old;
 use super::progress::Progress;
+use super::{ByIdentity, Claim, Demand, Identity, Lease, News, Outlet};
+use crate::tokio::Client;
+use crate::{Code, Error, Failed, LeaseId, Outcome, Range, Retry, Settlement, Taken};
 
 /// Outcomes that the server has not accepted and that leave their credit to other jobs, and the
 /// bytes of their results. Beyond these limits the pool gets fewer jobs, and finally none.
@@ -39,6 +34,28 @@ const RENEW_EVERY: Duration = Duration::from_secs(2);
 const TRACKED_BYTES_MAX: usize = 1_000_000;
 /// Most ranges of one acknowledgement.
 const RANGES_MAX: usize = ringway_protocol::limits::RANGES_MAX as usize;
+/// Deliveries among which an acknowledgement looks for others of its own.
+const GATHERED_DELIVERIES: usize = 16;
+
+/// Why a job has no result, and when it runs again.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct JobError {
+    pub error: String,
+    pub traceback: String,
+    pub retry: Retry,
+    /// A lower limit of deliveries than that of the queue; 0 for none.
+    pub deliveries_max: u32,
+    /// Whether SIGTERM or SIGINT has reached the job.
+    pub is_interrupted: bool,
+    /// Whether the job has only asked to run later, which uses no attempt.
+    pub is_postponed: bool,
+}
+
+impl JobError {
+    pub fn new(error: impl Into<String>) -> Self {
+        Self { error: error.into(), ..Self::default() }
+    }
+}
 
 /// The reply to a request that has settled these messages under this lease.
 #[derive(Debug)]
@@ -75,10 +92,10 @@ impl Held {
 }
 
 /// Settles jobs without waiting for the server.
-pub struct Settler {
+pub struct Settler<J> {
     client: Client,
-    events: Events,
-    held: HashMap<Identity, Held, BuildHasherDefault<SequenceHasher>>,
+    news: Outlet<J>,
+    held: ByIdentity<Held>,
     /// Messages that are acknowledged together, by delivery.
     acks: Vec<(Arc<Taken>, Vec<Range>, Vec<Identity>)>,
     /// Whether the queue has limits.
@@ -102,13 +119,13 @@ fn has_ended(error: &Error) -> bool {
     matches!(error.code(), Some(NoSuchQueue | NoSuchGroup | NoSuchLease | Stale))
 }
 
-impl Settler {
-    pub fn new(client: Client, events: Events) -> Self {
+impl<J: 'static> Settler<J> {
+    pub fn new(client: Client, news: Outlet<J>) -> Self {
         let (held, acks, progress, skips_progress, returning) = Default::default();
         let (is_limited, unsent) = Default::default();
         Self {
             client,
-            events,
+            news,
             held,
             acks,
             is_limited,
@@ -136,9 +153,22 @@ impl Settler {
         self.held.len()
     }
 
+    /// The number of those that the server could still accept.
+    pub fn unsent(&self) -> usize {
+        self.held.values().filter(|held| held.stage != Stage::Kept).count()
+    }
+
+    /// Reports that a job has failed. The lowest limit of attempts applies.
+    pub fn fail(&mut self, job: Claim, error: JobError) {
+        let limits = [job.attempts_max, error.deliveries_max];
+        let deliveries_max = limits.into_iter().filter(|limit| *limit > 0).min().unwrap_or(0);
+        self.finish(job, Err(JobError { deliveries_max, ..error }));
+    }
+
     /// Reports the result or the error of a job.
-    pub fn finish(&mut self, job: Job, mut outcome: Result<Vec<u8>, JobError>) {
-        let progress = self.progress.remove(&job.number);
+    pub fn finish(&mut self, job: Claim, mut outcome: Result<Vec<u8>, JobError>) {
+        let progress = (!self.progress.is_empty()).then(|| self.progress.remove(&job.number));
+        let progress = progress.flatten();
         let has_news = match &mut outcome {
             Ok(result) if !job.has_caller => {
                 result.truncate(TRACKED_BYTES_MAX);
@@ -157,7 +187,7 @@ impl Settler {
     }
 
     /// Reports the progress of a job, if its caller or the server wants that.
-    pub fn progress(&mut self, job: &Job, message: Vec<u8>) {
+    pub fn progress(&mut self, job: &Claim, message: Vec<u8>) {
         let has_reader = job.has_caller && job.accepts_progress;
         if has_reader || job.has_id {
             let start = || Progress::start(self.client.clone(), job.identity.sequence, has_reader);
@@ -166,7 +196,7 @@ impl Settler {
     }
 
     /// Settles a job with the outcome of its earlier delivery. Returns false if it has to run.
-    pub fn adopt(&mut self, job: &Job) -> bool {
+    pub fn adopt(&mut self, job: &Claim) -> bool {
         let Some(held) = self.held.get_mut(&job.identity) else { return false };
         if !held.is_final() {
             self.held.remove(&job.identity);
@@ -178,9 +208,9 @@ impl Settler {
     }
 
     /// Returns jobs to the queue without counting their deliveries.
-    pub fn give_back(&mut self, jobs: Vec<Job>) {
+    pub fn give_back(&mut self, jobs: impl IntoIterator<Item = Claim>) {
         let mut runs: Vec<(Arc<Taken>, Range)> = Vec::new();
-        for Job { number, lease, .. } in jobs {
+        for Claim { number, lease, .. } in jobs {
             self.progress.remove(&number);
             match runs.last_mut() {
                 Some((taken, last))
@@ -222,17 +252,17 @@ impl Settler {
     }
 
     /// Sends the outcomes and acknowledgements that were collected.
-    pub fn flush(&mut self, credit: &Credit) {
-        if !self.unsent.is_empty() && credit.is_in_force() {
+    pub fn flush(&mut self, demand: &Demand) {
+        if !self.unsent.is_empty() && demand.is_in_force() {
             for (identity, progress) in std::mem::take(&mut self.unsent) {
                 self.send(identity, progress);
             }
         }
         for (taken, ranges, messages) in self.acks.drain(..) {
-            let (client, events) = (self.client.clone(), self.events.clone());
+            let (client, news) = (self.client.clone(), self.news.clone());
             tokio::spawn(async move {
                 let reply = client.ack(&taken, &ranges).await;
-                events.send(Event::Settled(Settled(messages, taken.lease, reply)));
+                news.send(News::Settled(Settled(messages, taken.lease, reply)));
             });
         }
     }
@@ -312,8 +342,8 @@ impl Settler {
                 kept.pop();
                 bytes -= its_bytes;
             }
-            let results = several((before - kept.len()) as u64, "result");
-            log::info!("dropped {results} whose jobs were not delivered to this pool again");
+            let count = before - kept.len();
+            log::info!("dropped results whose jobs were not delivered to this pool again: {count}");
         }
     }
 
@@ -324,7 +354,7 @@ impl Settler {
         let Some(outcome) = held.outcome.clone() else {
             return self.acknowledge(identity, taken, range);
         };
-        let (client, events) = (self.client.clone(), self.events.clone());
+        let (client, news) = (self.client.clone(), self.news.clone());
         let progress = progress.map(|progress| progress.end(self.skips_progress.subscribe()));
         tokio::spawn(async move {
             if let Some(progress) = progress {
@@ -335,11 +365,7 @@ impl Settler {
                 // A server that cannot postpone a job retries it.
                 let reply = client.postpone(&taken, range.first, *delay).await;
                 if !reply.as_ref().is_err_and(is_too_old) {
-                    return events.send(Event::Settled(Settled(
-                        vec![identity],
-                        taken.lease,
-                        reply,
-                    )));
+                    return news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
                 }
             }
             let outcome = match &*outcome {
@@ -350,15 +376,14 @@ impl Settler {
                 }
             };
             let reply = client.finish(&taken, range, &outcome).await;
-            events.send(Event::Settled(Settled(vec![identity], taken.lease, reply)));
+            news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
         });
     }
 
     fn acknowledge(&mut self, identity: Identity, taken: Arc<Taken>, range: Range) {
-        match self.acks.last_mut() {
-            Some((last, ranges, messages))
-                if Arc::ptr_eq(last, &taken) && ranges.len() < RANGES_MAX =>
-            {
+        let mut recent = self.acks.iter_mut().rev().take(GATHERED_DELIVERIES);
+        match recent.find(|(other, ..)| Arc::ptr_eq(other, &taken)) {
+            Some((_, ranges, messages)) if ranges.len() < RANGES_MAX => {
                 messages.push(identity);
                 match ranges.last_mut() {
                     Some(last) if last.first + last.count == range.first => last.count += 1,

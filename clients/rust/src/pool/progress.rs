@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ringway_client::tokio::Client;
-use ringway_client::{Error, Outcome};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::job::Lease;
+use super::Lease;
+use crate::tokio::Client;
+use crate::{Error, Outcome};
 
 /// Bytes of the messages that wait for the server, and what each one counts beside its text.
 const WAITING_BYTES_MAX: usize = 16 << 20;

@@ -1,0 +1,151 @@
+//! Which jobs the server hears of before they begin.
+//!
+//! The server counts a delivery to a pool only if the job has begun. If the pool is lost, it takes
+//! the oldest first attempts for begun, one for each worker. That is not exact, so a job waits for
+//! the server's reply whenever it could be on its last attempt.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use super::{Claim, News, Outlet, PAUSE};
+use crate::tokio::Client;
+use crate::{Code, Error, JobBegin, JobBegun};
+
+/// How long the pool does not report to a server that has not understood a report.
+const UPGRADE_EVERY: Duration = Duration::from_secs(10);
+
+/// The facts that decide which jobs have to wait for the server's reply.
+pub struct Consent<J> {
+    client: Client,
+    news: Outlet<J>,
+    workers: u32,
+    /// The queue's limit of attempts, once it is known; 0 for none.
+    pub queue_limit: Option<u32>,
+    /// Whether the server has job control. An older one would end the connection.
+    pub has_control: bool,
+    /// When the server last said that it takes no reports.
+    refused: Option<Instant>,
+    /// The sources and partitions whose subscriptions have begun a job.
+    known: HashSet<(usize, usize)>,
+}
+
+/// What follows from the server's reply about a job.
+pub enum Verdict {
+    Begin,
+    /// The job returns to its queue.
+    Return,
+    /// It returns because of a limit, and so do the jobs behind it.
+    Limited,
+    /// Its lease has ended.
+    Forget,
+}
+
+impl<J: 'static> Consent<J> {
+    pub fn new(client: Client, news: Outlet<J>, workers: usize) -> Self {
+        let (queue_limit, has_control, refused, known) = Default::default();
+        Self { client, news, workers: workers as u32, queue_limit, has_control, refused, known }
+    }
+
+    /// Whether the server takes reports. Otherwise each delivery counts as an attempt.
+    pub fn is_taken(&self) -> bool {
+        self.has_control && self.refused.is_none_or(|at| at.elapsed() >= UPGRADE_EVERY)
+    }
+
+    /// Whether the server has accepted a report on this connection.
+    pub fn is_known(&self) -> bool {
+        !self.known.is_empty()
+    }
+
+    /// Whether the server has to agree before a job begins. The rates of its queue have to allow it
+    /// again if it `is_late`.
+    pub fn is_needed(&self, job: &Claim, is_late: bool) -> bool {
+        let may_be_last = job.deliveries > 1
+            || job.own_attempts_max.map_or_else(
+                || job.attempts_max == 1 || self.queue_limit.is_none_or(|limit| limit == 1),
+                |limit| limit == 1,
+            );
+        !job.is_reported
+            && (may_be_last || is_late || !self.known.contains(&subscription(job)))
+            && self.is_taken()
+    }
+
+    /// Asks the server. [`News::Begun`] follows, for [`Consent::note`].
+    pub fn ask(&self, job: &Claim, is_late: bool) {
+        let report = JobBegin { is_late, ..self.report_of(job) };
+        let (client, news) = (self.client.clone(), self.news.clone());
+        let (queue, number) = (job.lease.taken.queue, job.number);
+        tokio::spawn(async move {
+            let reply = client.begin_job(queue, &report).await;
+            if reply.as_ref().is_err_and(|error| !is_too_old(error)) {
+                // The job returns to the queue, and would come back at once.
+                sleep(PAUSE).await;
+            }
+            news.send(News::Begun(number, reply));
+        });
+    }
+
+    /// Handles the server's reply about a job.
+    pub fn note(&mut self, job: &mut Claim, reply: Result<JobBegun, Error>) -> Verdict {
+        match reply {
+            Ok(JobBegun::Noted) => {
+                self.known.insert(subscription(job));
+                job.is_reported = true;
+            }
+            Err(error) if is_too_old(&error) => {
+                log::debug!("the pool fetches no jobs in advance: {error}");
+                self.refused = Some(Instant::now());
+            }
+            Ok(JobBegun::Stale) => return Verdict::Forget,
+            Ok(JobBegun::Cancelled) => return Verdict::Return,
+            Ok(JobBegun::Limited) => return Verdict::Limited,
+            Err(error) => {
+                log::debug!("job {} cannot begin: {error}", job.identity.sequence);
+                return Verdict::Return;
+            }
+        }
+        Verdict::Begin
+    }
+
+    /// Notes that the subscriptions of a source have ended.
+    pub fn forget(&mut self, source: usize) {
+        self.known.retain(|(of_source, _)| *of_source != source);
+        self.refused = None;
+    }
+
+    /// Reports a job that has run for a while, so that its attempt is shown, and counts also after
+    /// a restart of the server.
+    pub fn report_running(&self, job: &mut Claim) {
+        if job.is_reported || !self.is_taken() {
+            return;
+        }
+        let report = JobBegin { is_running: true, ..self.report_of(job) };
+        let (client, queue) = (self.client.clone(), job.lease.taken.queue);
+        job.is_reported = true;
+        tokio::spawn(async move {
+            if let Err(error) = client.begin_job(queue, &report).await {
+                log::debug!("a running job was not reported: {error}");
+            }
+        });
+    }
+
+    fn report_of(&self, job: &Claim) -> JobBegin {
+        JobBegin {
+            lease: job.lease.taken.lease.0,
+            index: job.lease.index,
+            workers: self.workers,
+            attempts_max: job.attempts_max,
+            ..JobBegin::default()
+        }
+    }
+}
+
+fn subscription(job: &Claim) -> (usize, usize) {
+    (job.lease.source, job.lease.taken.lease.partition())
+}
+
+/// Whether the server, or a member of its cluster, is too old for a request.
+pub(super) fn is_too_old(error: &Error) -> bool {
+    matches!(error.code(), Some(Code::InvalidOption | Code::Unsupported))
+}

@@ -1,0 +1,136 @@
+//! What a handler gets, and what it returns.
+
+use std::error::Error;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use event_listener::Event as Signal;
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::supervisor::Event;
+use crate::pool::JobError;
+use crate::{Message, Retry, Taken};
+
+/// A job in a handler of [`Work`](crate::Work).
+#[derive(Debug)]
+pub struct Running {
+    pub(super) taken: Arc<Taken>,
+    /// Where its record begins in the delivery.
+    pub(super) offset: usize,
+    pub(super) index: u32,
+    pub(super) sequence: u64,
+    pub(super) deliveries: u32,
+    /// The stored bytes of a long payload.
+    pub(super) blob: Vec<u8>,
+    pub(super) run: Arc<Run>,
+}
+
+/// What a handler shares with its pool.
+#[derive(Debug)]
+pub(super) struct Run {
+    /// The worker that has the job, and the job's number.
+    pub place: (usize, u64),
+    pub events: UnboundedSender<Event>,
+    pub is_cancelled: AtomicBool,
+    pub cancelled: Signal,
+}
+
+impl Running {
+    /// The whole payload, also if it is longer than 64 KiB.
+    pub fn payload(&self) -> &[u8] {
+        self.message().record.payload
+    }
+
+    /// The message, with its id, headers, sequence and number of deliveries.
+    pub fn message(&self) -> Message<'_> {
+        let Self { index, sequence, deliveries, .. } = *self;
+        let record = self.taken.record_at(self.offset);
+        let message = Message { index, sequence, deliveries, record };
+        if record.blob().is_some() { message.with_blob(&self.blob) } else { message }
+    }
+
+    /// Sends up to 64 KiB to the job's caller, and to [`Queue::job`](crate::Queue::job). It does not
+    /// wait for the server.
+    pub fn progress(&self, message: impl Into<Vec<u8>>) {
+        // After the end of the pool, the job has returned to its queue.
+        self.run.events.send(Event::Progress(self.run.place, message.into())).ok();
+    }
+
+    /// Whether the job should stop: see [`Running::cancelled`].
+    pub fn is_cancelled(&self) -> bool {
+        self.run.is_cancelled.load(Ordering::SeqCst)
+    }
+
+    /// Waits until the job is cancelled, its workflow stops it, or the time of a drain is over. An
+    /// async handler then has 5 s to return before it is dropped. A thread is awaited.
+    pub async fn cancelled(&self) {
+        let listener = self.run.cancelled.listen();
+        if !self.is_cancelled() {
+            listener.await;
+        }
+    }
+}
+
+/// What a handler can return for the job's caller or workflow.
+pub trait IntoResult {
+    /// The bytes of the result: up to 1 MB for a call, and 64 KiB otherwise.
+    fn into_result(self) -> Vec<u8>;
+}
+
+impl IntoResult for () {
+    fn into_result(self) -> Vec<u8> {
+        Vec::new()
+    }
+}
+
+macro_rules! results {
+    ($($type:ty),*) => {$(
+        impl IntoResult for $type {
+            fn into_result(self) -> Vec<u8> {
+                self.into()
+            }
+        }
+    )*};
+}
+
+results!(Vec<u8>, String, &[u8], &str);
+
+/// Why a handler has not done its job. Any error converts to it, so `?` works. Such a job runs
+/// again after a pause, and becomes a dead letter after its last attempt. So does one that panics.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Failure(pub(super) JobError);
+
+impl Failure {
+    /// The job can never succeed, and becomes a dead letter at once.
+    pub fn reject(why: impl Display) -> Self {
+        Self(JobError { retry: Retry::Never, ..JobError::new(why.to_string()) })
+    }
+
+    /// The job has failed, and runs again after this delay.
+    pub fn retry_after(delay: Duration, why: impl Display) -> Self {
+        Self(JobError { retry: Retry::After(delay), ..JobError::new(why.to_string()) })
+    }
+
+    /// The job runs again after this delay, and has not used an attempt.
+    pub fn postpone(delay: Duration) -> Self {
+        let Self(error) = Self::retry_after(delay, "the job was postponed");
+        Self(JobError { is_postponed: true, ..error })
+    }
+}
+
+impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        let error: Box<dyn Error + Send + Sync> = error.into();
+        let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+        let traceback = causes.map(|cause| format!("caused by: {cause}\n")).collect();
+        Self(JobError { traceback, ..JobError::new(error.to_string()) })
+    }
+}
+
+impl Display for Failure {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(&self.0.error)
+    }
+}
