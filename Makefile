@@ -59,7 +59,7 @@ test-queue: ## the tests of the queues alone, with their model
 
 # The contract of `World`, and planes and programs with faults and crashes.
 ON_EPOLL = machine::linux:: embedded:: broken_off:: slow_reader:: descriptors:: data::killed:: \
-  data::large:: data::levels:: cluster::failover:: tls:: demo:: idle:: in_flight::
+  data::large:: data::levels:: cluster::failover:: tls:: demo:: idle:: in_flight:: one_port::
 test-drivers: built ## some tests again: with epoll, and with the ring of Linux before 6.15
 	@scripts/sandbox.py no-io-uring scripts/tests.sh $(or $(ARGS),$(ON_EPOLL))
 	@scripts/sandbox.py no-iowait-flag scripts/tests.sh $(or $(ARGS),machine::linux:: idle::)
@@ -91,6 +91,14 @@ fast-paths: ## what each fast path gains: make fast-paths ARGS="--only PutSeries
 ageing: ## the memory of retries and history, and what stays of it: make ageing ARGS="--shards 12"
 	cargo build --release --quiet --package ringway
 	@bench/ageing.py $(TARGET)/release/ringway $(ARGS)
+
+.PHONY: application
+application: ## the CPU time of an application's jobs; ARGS=--bullmq for their rate beside BullMQ
+	cargo build --release --quiet --package ringway --package ringway-bench
+	@scripts/go.sh run build -C bench/go -race=false -o "$$(realpath $(TARGET))/go-application" \
+	  ./application
+	@bench/application.py $(TARGET)/release/ringway --go $(TARGET)/go-application \
+	  --rust $(TARGET)/release/ringway-application $(ARGS)
 
 .PHONY: versions
 versions: ## CPU time of messages and starts beside another build: make versions ARGS=old/ringway

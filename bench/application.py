@@ -34,7 +34,7 @@ class Run(NamedTuple):
     """A load on a new server."""
 
     client: str
-    """`go`, `rust` or `bullmq` for the application, or `load` for `ringway load`."""
+    """`go`, `rust` or `bullmq` for the application, `load` for `ringway load`, or `echo`."""
     flags: str = ""
     is_stored: bool = False
     shards: int = 1
@@ -103,6 +103,13 @@ ROWS = {
         STORED_SINGLE,
         4,
     ),
+    "batches": Row(
+        "server: put, take and acknowledge in batches, against a bare echo of the same bytes",
+        "server_us",
+        Run("load", "--batch=256 --connections=8 --pipeline=4"),
+        Run("echo"),
+        1.15,
+    ),
 }
 DURABILITIES = {"in memory": False, "synced before each reply": True}
 Rounds = Callable[[Sequence[Run]], list[list[Result]]]
@@ -129,6 +136,8 @@ def main() -> None:
     for program, *_ in commands.values():
         if not shutil.which(program):
             parser.error(f"{program} is no program: build it first")
+    if options.rust:
+        commands["echo"] = [options.rust, "--bare-echo"]
     if options.bullmq:
         commands["bullmq"] = bullmq_command()
     rounds = partial(measure_rounds, partial(measure, commands, options.duration), options.rounds)
@@ -184,6 +193,9 @@ def measure_rounds(
 
 def measure(commands: dict[str, list[str]], duration: float, run: Run) -> Result:
     """Runs a load once. `ringway load` reports no CPU time of its own."""
+    if run.client == "echo":
+        echoed = json.loads(subprocess.check_output([*commands["echo"], f"--duration={duration}s"]))
+        return Result(echoed["cpu_ns"] / echoed["jobs"] / 1000, 0, echoed["jobs"] / duration)
     with tempfile.TemporaryDirectory() as folder:
         flags = [f"--shard-ports={run.shard_ports}", *[f"--data={folder}"] * run.is_stored]
         server = (

@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind, Read};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
+use ringway_shards::machine::clock::thread_cpu_ns;
 use rustix::buffer::spare_capacity;
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
@@ -81,6 +82,24 @@ pub fn pipelined_echo(
         |listener| serve(listener, Role::Echo, ServerWait::Busy, cpus),
         |address| client::pipelines(address, connections, window_bytes, duration),
     )
+}
+
+/// Like [`pipelined_echo`] with a server that sleeps. Also returns its CPU time in nanoseconds.
+///
+/// # Errors
+/// When a thread cannot be pinned or a socket fails.
+pub fn echo_with_cost(
+    cpus: CpuPair,
+    connections: usize,
+    window_bytes: usize,
+    duration: Duration,
+) -> io::Result<(Throughput, u64)> {
+    let mut cpu_ns = 0;
+    let server = |listener| {
+        serve(listener, Role::Echo, ServerWait::Sleeping, cpus).map(|()| cpu_ns = thread_cpu_ns())
+    };
+    let client = |address| client::pipelines(address, connections, window_bytes, duration);
+    pair::run(cpus, server, client).map(|echoed| (echoed, cpu_ns))
 }
 
 /// Serves until the last connection has closed.
