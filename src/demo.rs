@@ -5,17 +5,20 @@
 
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitStatus, Stdio};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use ringway_measure::driver::Driver;
+use ringway_measure::floors::CpuPair;
+use ringway_measure::floors::epoll::pipelined_echo;
 use ringway_measure::load::settings::WaitMode;
 use ringway_measure::load::{self, LoadError, Report, text};
 use ringway_measure::runner::division::{Division, HostCpus};
 use ringway_measure::runner::server::{Folder, Server, ringway};
 use ringway_measure::scenario::fit::pipeline_for;
 use ringway_protocol::limits::SHARDS_MAX;
+use ringway_protocol::record::RECORD_HEADER_BYTES;
 use ringway_shards::machine::affinity::format_cpu_list;
 
 use crate::failure::{Failure, Outcome};
@@ -55,6 +58,9 @@ const INHERITED: [&str; 5] = [
 ];
 /// Connections of each load thread.
 const CONNECTIONS_PER_THREAD: usize = 8;
+/// How long the bare socket is measured, and its bytes in flight, which have to fit its buffers.
+const ECHO_DURATION: Duration = Duration::from_secs(2);
+const ECHO_WINDOW_BYTES_MAX: usize = 64 << 10;
 /// How long the server may take to start and to end on a slow host.
 const PATIENCE: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -82,12 +88,23 @@ pub fn run(arguments: &DemoArguments) -> Outcome {
     let ended = stop(plane);
     let report = report?;
     print_line(format_args!("\n{}driver: {driver}", text::render(&report)))?;
+    let of_shard = report.messages_per_second / cpus.shards as f64;
+    print_line(format_args!("each shard: {:.2} million operations a second", of_shard / 1e6))?;
+    if !interrupted.load(Ordering::Relaxed) {
+        print_line(format_args!("a bare socket: {}", against_socket(of_shard, &cpus, arguments)))?;
+    }
     print_line(format_args!(
         "target: {}, with {}, {} a request, in memory, over loopback",
         against_target(report.messages_per_second),
         several(cpus.shards as u64, "shard"),
         several(arguments.batch.into(), "message"),
     ))?;
+    if let Some(shards) = shards_for_target(of_shard).filter(|shards| *shards > cpus.shards) {
+        print_line(format_args!(
+            "calculated, not measured: {shards} shards of this speed reach the target, if each has \
+             a core of its own and the load has further ones"
+        ))?;
+    }
     for warning in &report.warnings {
         print_line(format_args!("note: {warning}"))?;
     }
@@ -111,6 +128,31 @@ pub fn run(arguments: &DemoArguments) -> Outcome {
 /// One half of the cores for the shards, the other for the load; a single one has to do for both.
 fn divide(host: &HostCpus) -> Division {
     host.divide((host.cores().min(host.usable()) / 2).clamp(1, SHARDS_MAX), &[])
+}
+
+/// Measures how many such messages one CPU can echo, without frames, queues or leases.
+fn against_socket(of_shard: f64, cpus: &Division, arguments: &DemoArguments) -> String {
+    let pair = CpuPair { server: cpus.server[0], client: cpus.load[0] };
+    let message_bytes = RECORD_HEADER_BYTES + arguments.size.0 as usize;
+    let in_flight = (pipeline_for(arguments.batch) * arguments.batch) as usize;
+    let window_bytes = ECHO_WINDOW_BYTES_MAX.min(in_flight * message_bytes);
+    let duration = arguments.duration.0.min(ECHO_DURATION);
+    match pipelined_echo(pair, CONNECTIONS_PER_THREAD, window_bytes, duration) {
+        Ok(echoed) => {
+            let messages = echoed.per_second() / message_bytes as f64;
+            format!(
+                "one CPU echoes {:.2} million such messages a second; a shard reaches {:.0} % of that",
+                messages / 1e6,
+                100.0 * of_shard / messages,
+            )
+        }
+        Err(error) => format!("not measured: {error}"),
+    }
+}
+
+/// Returns how many shards of this speed reach the target, unless no server has so many.
+fn shards_for_target(of_shard: f64) -> Option<usize> {
+    Some((TARGET_MILLIONS * 1e6 / of_shard).ceil() as usize).filter(|shards| *shards <= SHARDS_MAX)
 }
 
 /// The percentage is rounded down, so that 100 % means that the target was reached.
@@ -217,5 +259,6 @@ mod tests {
     fn a_rate_is_not_rounded_up_to_the_target() {
         assert!(against_target(9_999_999.0).starts_with("not reached, 99 % of 10 million"));
         assert!(against_target(1e7).starts_with("reached, 100 %"));
+        assert_eq!([4.9e6, 5e6, 0.0].map(shards_for_target), [Some(3), Some(2), None]);
     }
 }

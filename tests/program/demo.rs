@@ -17,6 +17,7 @@ fn the_demo_reports_and_leaves_nothing_behind() {
         assert!(report.contains(word), "no '{word}' in {report}");
     }
     assert!(report.contains("% of 10 million operations a second"), "{report}");
+    assert!(report.contains("each shard: ") && report.contains("one CPU echoes"), "{report}");
     assert!(report.contains("driver: ") && !report.contains("driver: unknown"), "{report}");
     assert!(!report.contains('{') && !said.contains('{'), "{report}\n{said}");
     // The plane has said its last words before the demo ended, and took its port file along.
