@@ -30,6 +30,7 @@ mod levels;
 mod load;
 mod memory;
 mod metrics;
+mod one_port;
 mod outcomes;
 mod pages;
 mod ports;

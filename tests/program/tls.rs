@@ -64,6 +64,13 @@ fn why(connected: Result<Client, Error>) -> String {
     connected.expect_err("it must not work").to_string()
 }
 
+#[test]
+fn an_encrypted_connection_moves_to_its_shard() {
+    let files = Files::make();
+    let server = files.serve(&["--shard-ports=none"]);
+    crate::one_port::becomes_direct(&server.client_with(&files.options()));
+}
+
 #[ignore = "needs curl"]
 #[test]
 fn clients_of_every_kind_connect() {

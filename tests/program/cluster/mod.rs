@@ -9,6 +9,7 @@ mod failover;
 mod forming;
 mod groups;
 mod members;
+mod one_port;
 mod partitions;
 mod placement;
 mod security;

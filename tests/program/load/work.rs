@@ -117,7 +117,7 @@ fn connections_go_where_they_are_told() {
     };
     assert!(handoffs("--shard-aware") == 0 && handoffs("--route=other") > 0);
     let server = Server::start(&["--shards=1", "--shard-ports=none"]);
-    for flag in ["--route=other", "--shard-aware", "--cpus=4000"] {
+    for flag in ["--route=other", "--cpus=4000"] {
         let refused = run(&["load", "--address", &server.address, flag]).one_line(2);
         assert!(refused.contains(&flag[..6]), "{refused}");
     }
@@ -131,7 +131,7 @@ fn a_fitted_load_gives_twelve_shards_equal_shares_also_through_one_port() {
         let server = Server::start(&["--shards=12", "--spin=0s", "--shard-ports", ports]);
         let report =
             passes(load(&server.address, "--fit --op=put --rate=960 --duration=1s --keep"));
-        assert_eq!(report["settings"]["shard_aware"], ports == "0");
+        assert_eq!(report["settings"]["shard_aware"], true);
         let figures = server.client().stat_plane().expect("figures");
         let shares =
             Vec::from_iter((0..12).map(|it| 100 * figures.get(it, "puts") / figures.sum("puts")));

@@ -9,7 +9,7 @@ use ringway_client::{
     Socket, Start,
 };
 use ringway_protocol::GroupId;
-use ringway_protocol::greeting::Welcome;
+use ringway_protocol::greeting::{ONE_PORT_VERSION, Welcome};
 
 use crate::load::draw::{Draw, Trait};
 use crate::load::hosts::{Host, is_crowded, with_room};
@@ -262,9 +262,10 @@ impl Plan {
                 || self.queues.iter().any(|queue| queue.shards.contains(shard))
         };
         let useful = Vec::from_iter(self.host.shards().into_iter().filter(is_useful));
-        let Welcome { shards, partitions, .. } = &self.host.welcome;
-        if settings.shard_aware && useful.iter().any(|shard| shards[*shard].is_empty()) {
-            let sentence = "--shard-aware: the server gives its shards no addresses of their own";
+        let Welcome { shards, partitions, version, .. } = &self.host.welcome;
+        let lacks_port = |shard: &usize| *version < ONE_PORT_VERSION && shards[*shard].is_empty();
+        if settings.shard_aware && useful.iter().any(lacks_port) {
+            let sentence = "--shard-aware: the shards of this older server need ports of their own";
             return Err(LoadError::Usage(sentence.to_owned()));
         }
         let (mut users, mut chance) = (vec![0; self.queues.len()], Chance::new(!settings.seed));

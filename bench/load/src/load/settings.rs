@@ -150,7 +150,7 @@ pub struct Settings {
     /// Choose the threads, connections and queues that are not given, so that all shards work
     #[arg(long, overrides_with = "fit")]
     pub fit: bool,
-    /// Connect to the address of each shard that has queues, and use the queues that live there
+    /// Connect to each shard that has queues, and use the queues that live there
     #[arg(long)]
     pub shard_aware: bool,
     /// Whose queues a connection uses: of any shard, of its own, of others

@@ -1,0 +1,80 @@
+//! Clients reach each shard through the main port, and only the shards of the right server.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::time::Duration;
+
+use ringway_client::{Client, Options, Pipeline, Request};
+use ringway_protocol::greeting::{Greet, Welcome, stream_for};
+
+use crate::command::{Server, free_address};
+use crate::waiting::until;
+
+/// Waits until a round of puts to many queues passes no request between shards.
+pub fn becomes_direct(client: &Client) {
+    let queues = Vec::from_iter((0..24).map(|it| client.declare(&format!("q{it}"), None).unwrap()));
+    let handoffs = || client.stat_plane().expect("it answers").sum("handoffs_out");
+    // The figures themselves may need handoffs.
+    let cost_of = |act: &dyn Fn()| {
+        let before = handoffs();
+        act();
+        handoffs() - before
+    };
+    let put = || queues.iter().for_each(|queue| _ = client.put(*queue, &["x"]).expect("stored"));
+    until("each put goes straight to its shard", || cost_of(&put) <= cost_of(&|| ()));
+}
+
+#[test]
+fn a_client_reaches_twelve_shards_without_their_ports() {
+    let server = Server::start(&["--shards=12", "--shard-ports=none", "--spin=0s"]);
+    becomes_direct(&server.client());
+}
+
+#[test]
+fn requests_behind_a_greeting_follow_it_to_its_shard() {
+    let server = Server::start(&["--shards=3", "--shard-ports=none", "--spin=0s"]);
+    // The shards get new connections in turn, so each one is asked for from each other one.
+    for (wanted, version_max) in (0..4).flat_map(|it| [(it, 6); 3]).chain([(1, 5); 3]) {
+        let (mut socket, mut bytes) = (TcpStream::connect(&server.address).unwrap(), Vec::new());
+        let greet = Greet { version_max, ..Greet::new(&[]) };
+        Request::Greet(greet).encode(stream_for(Some(wanted)), 1, &mut bytes);
+        Request::Echo(b"behind the greeting").encode(0, 2, &mut bytes);
+        socket.write_all(&bytes).and_then(|()| socket.shutdown(Shutdown::Write)).expect("sent");
+        bytes.clear();
+        socket.read_to_end(&mut bytes).expect("it answers and closes");
+        let length = u32::from_le_bytes(bytes[..4].try_into().unwrap()) as usize;
+        let welcome = Welcome::decode(&bytes[16..][..length]).expect("a welcome");
+        assert!(welcome.shard == wanted || wanted == 3 || version_max == 5, "{welcome:?}");
+        assert!(bytes.ends_with(b"behind the greeting"));
+    }
+    let figures = server.client().stat_plane().expect("it answers");
+    assert_eq!(figures.sum("connections_accepted"), 16, "a moved connection counts once");
+}
+
+#[test]
+fn a_shortcut_to_another_server_is_not_used() {
+    let (address, flags) = (free_address(), ["--shards=4", "--spin=0s"]);
+    let start = || Server::start(&[&flags[..], &["--listen", &address]].concat());
+    let first = start();
+    let found = Pipeline::connect(&address, &Options::default()).expect("it greets");
+    Pipeline::connect_to_shard(found.server(), 3, &Options::default()).expect("the same server");
+    drop(first);
+    let _second = start();
+    let error = Pipeline::connect_to_shard(found.server(), 3, &Options::default()).unwrap_err();
+    assert!(error.to_string().contains("another server"), "{error}");
+}
+
+#[test]
+fn the_advertised_address_of_a_single_server_is_not_needed() {
+    let (address, port) = (free_address(), free_address());
+    let port = port.rsplit(':').next().expect("a port");
+    let elsewhere = TcpListener::bind(format!("127.0.0.3:{port}")).expect("a free address");
+    elsewhere.set_nonblocking(true).unwrap();
+    let flags =
+        ["--shards=1", "--advertise=127.0.0.3", "--listen", &address, "--shard-ports", port];
+    let server = Server::start(&flags);
+    let options = Options { connect_timeout: Duration::from_secs(20), ..Options::default() };
+    let found = Pipeline::connect(&server.address, &options).expect("it greets");
+    Pipeline::connect_to_shard(found.server(), 0, &options).expect("through the main port");
+    assert!(elsewhere.accept().is_err(), "no client has tried it");
+}
