@@ -95,8 +95,7 @@ ageing: ## the memory of retries and history, and what stays of it: make ageing 
 .PHONY: application
 application: ## the CPU time of an application's jobs; ARGS=--bullmq for their rate beside BullMQ
 	cargo build --release --quiet --package ringway --package ringway-bench
-	@scripts/go.sh run build -C bench/go -race=false -o "$$(realpath $(TARGET))/go-application" \
-	  ./application
+	@scripts/go.sh build -C bench/go -o "$$(realpath $(TARGET))/go-application" ./application
 	@bench/application.py $(TARGET)/release/ringway --go $(TARGET)/go-application \
 	  --rust $(TARGET)/release/ringway-application $(ARGS)
 

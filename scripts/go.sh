@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the Go client: gofmt, go vet, and its tests against the real server with the race detector.
 # RINGWAY is the program to test with; without it, it is built. Arguments go to `go test`, or are:
-# `install` (only Go), `worker` (builds that of chaos, and prints its path), `bench` or `run FLAGS`.
+# `install` (only Go), `worker` (builds that of chaos, prints its path), `bench`, `run` or `build`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 oldest=23 pinned=1.26.3 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -24,7 +24,7 @@ install_go() {
 }
 find_go || { install_go >&2 && find_go; } ||
   { echo "go: put Go 1.$oldest or newer on PATH, or install micromamba" >&2; exit 1; }
-[[ ${1:-} != install ]] || exit 0
+case ${1:-} in install) exit 0 ;; build) CGO_ENABLED=0 exec go "$@" ;; esac
 if [[ ${1:-} != @(worker|run) && ! -x ${RINGWAY:-} ]]; then
   scripts/setup.sh build
   cargo build --release --quiet --package ringway

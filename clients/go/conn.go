@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"ringway/internal/wire"
 )
@@ -177,6 +178,21 @@ func (c *conn) run() {
 	}
 }
 
+// yieldToCallers lets the goroutines that are ready to run add their requests, which then share a
+// system call. One yield runs only some dozens of them, and the senders of batches yield too.
+func (c *conn) yieldToCallers() {
+	for began, before := time.Now(), 0; ; {
+		runtime.Gosched()
+		c.mu.Lock()
+		length := len(c.output)
+		c.mu.Unlock()
+		if length == before || length >= yieldBytesMax || time.Since(began) >= yieldTimeMax {
+			return
+		}
+		before = length
+	}
+}
+
 // write returns the number of bytes that the server may have got.
 func (c *conn) write() (written int64) {
 	var frames []byte
@@ -186,7 +202,7 @@ func (c *conn) write() (written int64) {
 		case <-c.closed:
 			return written
 		}
-		runtime.Gosched() // callers that are ready to run share the system call
+		c.yieldToCallers()
 		c.mu.Lock()
 		frames, c.output = c.output, frames[:0]
 		ending := c.ending
