@@ -1,6 +1,7 @@
 //! Rebuilds a store from changes: one store records them or writes its whole state, and another one
 //! applies them and takes over.
 
+use ringway_memory::prefetch_all;
 use ringway_protocol::bytes::Reader;
 use ringway_protocol::request::{GroupFlags, Put, Upload};
 use ringway_protocol::{
@@ -15,6 +16,7 @@ use crate::log::dead_letter::{LastError, Reason};
 use crate::log::logs::{LOGS, SCHEDULED, priority_of};
 use crate::log::piece::{Budget, FreeRun, Piece};
 use crate::log::ready::merged;
+use crate::log::segment::Segment;
 use crate::log::segments::{Segments, Spot};
 use crate::state::ending::Ending;
 use crate::state::groups::{GroupNumber, GroupSlot};
@@ -326,9 +328,13 @@ impl Store {
     ) -> Result<(), Rejection> {
         let priority = priority_of(sequence);
         let queue = self.catalog.at_mut(slot);
+        // Among many queues, a start mostly waits for memory. These waits then overlap.
+        prefetch_all(queue);
         if priority >= LOGS || queue.logs.make(priority).next_sequence() != sequence {
             return Err(UNFIT);
         }
+        let tail = self.segments.slots.get(queue.logs.at(priority).tail);
+        tail.into_iter().for_each(Segment::prefetch_whole);
         let (id, mut scratch) = (queue.id, self.scratch.take().unwrap_or_default());
         scratch.placements.clear();
         scratch.ids.clear();
