@@ -299,6 +299,8 @@ pub const SHED_GROWTH_PERCENT: u64 = 80;
 pub const RETRIES_PERCENT: u64 = 85;
 /// Usage in percent from which unused capacity of tables is given back without waiting for seconds.
 pub(crate) const SCARCE_PERCENT: u64 = 50;
+/// Free bytes for each shard, in memory and for the next checkpoint, from which room is ample.
+pub(crate) const AMPLE_BYTES: u64 = 256 << 20;
 /// Usage in percent from which the queues that deduplicate are refused, if they have most of it.
 pub(crate) const SHED_DEDUP_PERCENT: u64 = 70;
 /// They are also refused if their memory exceeds these bytes, and this fraction of the room on the

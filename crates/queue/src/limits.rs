@@ -111,6 +111,8 @@ pub const POOL_KEPT_BYTES: usize = 4 << 20;
 pub const SPARE_BUFFER_BYTES_MAX: usize = 4 << 20;
 /// Nanoseconds between two counts of what has changed.
 pub const COUNT_NS: u64 = 10_000_000;
+/// The same while room is ample. A count reads the messages that it finds; most go sooner.
+pub const AMPLE_COUNT_NS: u64 = 100_000_000;
 /// Objects of one table that a call counts. Most of them are not in the cache.
 pub const COUNTED_PER_CALL_MAX: usize = 128;
 /// Nanoseconds for which counting pauses after each object, so that it takes little of a shard.

@@ -4,10 +4,10 @@ use ringway_protocol::{Code, Rejection};
 
 use super::Shard;
 use crate::limits::{
-    DEDUP_BYTES_MIN, DEDUP_DISK_DIVISOR, DEDUP_MARGIN_DIVISOR, LARGE_DEDUP_DIVISOR, MEMORY_LOOK_NS,
-    QUIET_BYTES_MAX, QUIET_NS, RELEASED_BYTES_MIN, RESERVE_LOOK_NS, RESERVE_LOOK_QUEUES,
-    RETRIES_PERCENT, SCARCE_PERCENT, SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT, SMALL_REQUEST_BYTES,
-    UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
+    AMPLE_BYTES, DEDUP_BYTES_MIN, DEDUP_DISK_DIVISOR, DEDUP_MARGIN_DIVISOR, LARGE_DEDUP_DIVISOR,
+    MEMORY_LOOK_NS, QUIET_BYTES_MAX, QUIET_NS, RELEASED_BYTES_MIN, RESERVE_LOOK_NS,
+    RESERVE_LOOK_QUEUES, RETRIES_PERCENT, SCARCE_PERCENT, SHED_DEDUP_PERCENT, SHED_GROWTH_PERCENT,
+    SMALL_REQUEST_BYTES, UNFINISHED_BYTES_MIN, UNFINISHED_PERCENT,
 };
 use crate::queue::RetryRoom;
 use crate::queue::stores::Scarce;
@@ -90,11 +90,8 @@ impl<W: World> Shard<W> {
 
     #[cold]
     fn count_and_tidy(&mut self) {
-        let (disk, Self { config, performer, counted, .. }) = (self.is_disk_full(), &mut *self);
-        let (used, percent) = (config.budget.used(), config.budget.bytes() / 100);
-        let is_idle = performer
-            .stores
-            .keep_accounts(Scarce { memory: used > SCARCE_PERCENT * percent, disk });
+        let (scarce, Self { config, performer, counted, .. }) = (self.scarce(), &mut *self);
+        let (used, is_idle) = (config.budget.used(), performer.stores.keep_accounts(scarce));
         let dedup =
             config.budget.count_dedup(&mut counted.dedup_bytes, performer.stores.dedup_bytes());
         let lowest = counted.lowest_bytes.insert(counted.lowest_bytes.unwrap_or(used).min(used));
@@ -108,6 +105,14 @@ impl<W: World> Shard<W> {
                 self.world.release_free_memory();
             }
         }
+    }
+
+    fn scarce(&self) -> Scarce {
+        let (used, bytes) = (self.config.budget.used(), self.config.budget.bytes());
+        let (memory, disk) = (used > bytes / 100 * SCARCE_PERCENT, self.is_disk_full());
+        let room = bytes.saturating_sub(used).min(self.checkpoint_room_bytes());
+        let is_ample = room / self.handoffs.local().len() as u64 >= AMPLE_BYTES;
+        Scarce { memory, disk, nothing: is_ample && !memory && !disk }
     }
 
     /// Returns the deduplication from which a queue is refused, if all queues have too much. That

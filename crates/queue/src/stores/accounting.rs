@@ -2,7 +2,9 @@
 
 use super::{State, Stores};
 use crate::accounts::TIDYINGS;
-use crate::limits::{COUNT_NS, COUNT_PAUSE_NS, COUNTED_PER_CALL_MAX, TIDY_NS, TIGHT_TIDY_NS};
+use crate::limits::{
+    AMPLE_COUNT_NS, COUNT_NS, COUNT_PAUSE_NS, COUNTED_PER_CALL_MAX, TIDY_NS, TIGHT_TIDY_NS,
+};
 
 /// The progress of both.
 #[derive(Debug, Default)]
@@ -12,6 +14,8 @@ pub(super) struct Accounting {
     is_behind: bool,
     /// The place of the store with which the next step begins.
     place: usize,
+    /// Whether a store has had work left after its visit in this round over all stores.
+    has_left_work: bool,
     /// When the last tidying began, unless none has to follow.
     tidied_ns: Option<u64>,
     idle_until_ns: u64,
@@ -33,6 +37,8 @@ pub struct Scarce {
     pub memory: bool,
     /// The accounts then follow nearly each turn.
     pub disk: bool,
+    /// Both have far more room than a shard can fill between two rare counts.
+    pub nothing: bool,
 }
 
 impl Stores {
@@ -56,11 +62,15 @@ impl Stores {
     pub fn keep_accounts(&mut self, scarce: Scarce) -> bool {
         let (now_ns, places) = (self.now.ns, self.stores.len());
         let period_ns = if scarce.memory { TIGHT_TIDY_NS } else { TIDY_NS };
-        let mut work = 0;
+        let (mut work, mut ends_round) = (0, false);
         for _ in 0..places {
             let place = Some(self.accounting.place + 1).filter(|it| *it < places).unwrap_or(0);
             self.accounting.place = place;
-            work += self.keep_account(place, period_ns);
+            let here = self.keep_account(place, period_ns);
+            work += here;
+            self.accounting.has_left_work |= here > 0 && self.is_behind(place);
+            ends_round |=
+                place + 1 == places && !std::mem::take(&mut self.accounting.has_left_work);
             if work >= COUNTED_PER_CALL_MAX && !scarce.disk {
                 break;
             }
@@ -72,8 +82,15 @@ impl Stores {
         let tidies = self.accounting.tidied_ns.is_some_and(|ns| now_ns >= ns + period_ns);
         let is_idle = tidies && self.begin_tidying();
         let is_behind = (0..places).any(|place| self.is_behind(place));
-        let pause_ns =
-            (COUNT_PAUSE_NS * work as u64).max(if is_behind || scarce.disk { 1 } else { COUNT_NS });
+        // Busy stores change again before a round ends, so they are always behind.
+        let least_ns = if scarce.nothing && (ends_round || !is_behind) {
+            AMPLE_COUNT_NS
+        } else if is_behind || scarce.disk {
+            1
+        } else {
+            COUNT_NS
+        };
+        let pause_ns = least_ns.max(COUNT_PAUSE_NS * work as u64);
         self.accounting.is_behind = is_behind;
         self.accounting.next_ns = now_ns + pause_ns;
         is_idle

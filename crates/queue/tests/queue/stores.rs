@@ -8,7 +8,7 @@ use ringway_protocol::{Code, FullPolicy, GroupId, LeaseId, Level, QueueId, Queue
 use ringway_queue::limits::{HELD_BYTES_PER_ASKER_MAX, POOL_KEPT_BYTES, SPARE_BUFFER_BYTES_MAX};
 use ringway_queue::origin::Origin;
 use ringway_queue::partitions::Partitions;
-use ringway_queue::stores::Stores;
+use ringway_queue::stores::{Scarce, Stores};
 use ringway_queue::{Answer, Quota, Quotas, Store, StoreConfig, Stored, Taken, listing};
 
 use crate::support::{at, put, record_of, settle};
@@ -328,4 +328,27 @@ fn accounts_catch_up_in_steps_and_then_let_the_shard_sleep() {
     shard.stores.at(1).count_all();
     assert_eq!(counted.last(), Some(&shard.stores.get_at(1).checkpoint_bytes()));
     assert!(2 * counted[0] < counted[counted.len() - 1], "{counted:?}");
+}
+
+#[test]
+fn with_ample_room_busy_stores_are_counted_in_rounds_with_rests_between_them() {
+    let counts_of_each = |nothing| {
+        let (mut shard, mut counts) = (Shard::new(), [(0, 0); PARTITIONS]);
+        while shard.ns < SECOND {
+            shard.ns += SECOND / 1_000;
+            (0..PARTITIONS).for_each(|partition| shard.put(partition, 1 + shard.ns as usize % 7));
+            shard.turn();
+            if shard.stores.are_accounts_due() {
+                shard.stores.keep_accounts(Scarce { nothing, ..Scarce::default() });
+            }
+            for (store, (bytes, count)) in shard.stores.iter().zip(&mut counts) {
+                let now = store.checkpoint_bytes();
+                *count += u32::from(std::mem::replace(bytes, now) != now);
+            }
+        }
+        counts.map(|(_, count)| count)
+    };
+    let (ample, tight) = (counts_of_each(true), counts_of_each(false));
+    assert!(ample.iter().all(|count| (8..=22).contains(count)), "{ample:?}");
+    assert!(tight.iter().all(|count| *count > 50), "{tight:?}");
 }

@@ -226,7 +226,10 @@ pub fn visit_records_with(
 
 /// Replaces `stub` by the stub of a record.
 fn write_stub(record: &Record<'_>, stub: &mut Vec<u8>) {
+    /// Enough for an id and a tenant, so that a new buffer need not grow in steps.
+    const USUAL_BYTES: usize = 128;
     stub.clear();
+    stub.reserve(USUAL_BYTES);
     stub.extend_from_slice(PLAIN);
     record.copy_attributes(stub, |name| KEPT_HEADERS.iter().any(|kept| kept.as_bytes() == name));
     let length = (stub.len() - RECORD_HEADER_BYTES) as u16;
