@@ -8,10 +8,10 @@ FROM docker.io/library/rust:1-slim-bookworm AS build
 WORKDIR /source
 COPY . .
 ARG SOURCE_COMMIT
-RUN cargo build --release --locked --package ringway
+RUN cargo build --profile shipped --locked --package ringway
 # The program with the libraries that it loads, the public authorities, and directories for its user.
 RUN mkdir -p /image/data /image/tmp \
- && strip -o /image/ringway target/release/ringway \
+ && strip -o /image/ringway target/shipped/ringway \
  && ldd /image/ringway | grep -o '/[^ ]*' | xargs cp -L --parents -t /image \
  && cp -L --parents -t /image /etc/ssl/certs/ca-certificates.crt \
  && chown 65532:65532 /image/data /image/tmp

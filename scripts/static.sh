@@ -14,6 +14,6 @@ if [[ $cross ]]; then
   export "$linker=${!linker:-${cross}gcc}"
 fi
 # This replaces any flags for this host's processor, so the programs run on all of the architecture.
-RUSTFLAGS="-C target-feature=+crt-static" cargo build --release --locked --target "$triple" \
-  "${@/#/--package=}"
-echo "${CARGO_TARGET_DIR:-target}/$triple/release"
+RUSTFLAGS="-C target-feature=+crt-static" cargo build --profile shipped --locked \
+  --target "$triple" "${@/#/--package=}"
+echo "${CARGO_TARGET_DIR:-target}/$triple/shipped"
