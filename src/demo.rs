@@ -141,7 +141,8 @@ fn against_socket(of_shard: f64, cpus: &Division, arguments: &DemoArguments) -> 
         Ok(echoed) => {
             let messages = echoed.per_second() / message_bytes as f64;
             format!(
-                "one CPU echoes {:.2} million such messages a second; a shard reaches {:.0} % of that",
+                "one CPU echoes {:.2} million such messages a second; a shard reaches {:.0} % of \
+                 that",
                 messages / 1e6,
                 100.0 * of_shard / messages,
             )

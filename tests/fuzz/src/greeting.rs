@@ -8,7 +8,7 @@ pub fn check(input: &[u8]) {
     let mut written = Vec::new();
     if let Ok(greet) = bounded(0, || Greet::decode(input)) {
         assert!(greet.token.len() <= 1024);
-        assert!(greet.agree().is_ok_and(|version| (1..=5).contains(&version)));
+        assert!(greet.agree().is_ok_and(|version| (1..=6).contains(&version)));
         greet.encode(&mut written);
         assert_eq!(written, input, "{greet:?}");
     }

@@ -168,8 +168,8 @@ pub(crate) struct Liveness {
     quiet: Duration,
     inquiry: Option<Inquiry>,
     server: Server,
-    /// Where an inquiry greets it again. An old server cannot be recognized, so its name must not be
-    /// resolved anew.
+    /// Where an inquiry greets it again. An old server cannot be recognized, so its name must not
+    /// be resolved anew.
     address: String,
     options: Arc<Options>,
     state: Arc<ClientState>,

@@ -4,8 +4,8 @@
 //! its own. Callers wait for it until their own deadline, and the attempt continues without them.
 //! After a failure the next attempt waits, longer each time.
 //!
-//! A connection to a shard is only a shortcut. Callers hardly wait for it, and use the connection to
-//! the program's address instead.
+//! A connection to a shard is only a shortcut. Callers hardly wait for it, and use the connection
+//! to the program's address instead.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -90,7 +90,7 @@ impl<J: Delivered> Source<J> {
         }
     }
 
-    /// The credit that the subscription should have. One job at a time keeps further queues in order.
+    /// The credit that the subscription needs. One job at a time keeps further queues in order.
     fn wanted(&mut self) -> u32 {
         let credit = *self.credit.borrow_and_update();
         if self.number == MAIN { credit } else { credit.min(1) }

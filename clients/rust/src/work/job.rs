@@ -51,8 +51,8 @@ impl Running {
         if record.blob().is_some() { message.with_blob(&self.blob) } else { message }
     }
 
-    /// Sends up to 64 KiB to the job's caller, and to [`Queue::job`](crate::Queue::job). It does not
-    /// wait for the server.
+    /// Sends up to 64 KiB to the job's caller, and to [`Queue::job`](crate::Queue::job). It does
+    /// not wait for the server.
     pub fn progress(&self, message: impl Into<Vec<u8>>) {
         // After the end of the pool, the job has returned to its queue.
         self.run.events.send(Event::Progress(self.run.place, message.into())).ok();

@@ -31,7 +31,8 @@ impl crate::tokio::Queue {
     /// Runs a handler for each job, in up to `concurrency` tasks. Await the result to begin.
     ///
     /// ```no_run
-    /// # async fn example(client: ringway_client::tokio::Client) -> Result<(), ringway_client::Error> {
+    /// # use ringway_client::{Error, tokio::Client};
+    /// # async fn example(client: Client) -> Result<(), Error> {
     /// client.queue("prices").work(64, async |job| {
     ///     let cents: u64 = str::from_utf8(job.payload())?.parse()?;
     ///     Ok((cents * 119 / 100).to_string())
@@ -170,8 +171,8 @@ impl Work {
         Self { attempts_max, ..self }
     }
 
-    /// How long running jobs may continue in a drain before they are [cancelled](Running::cancelled).
-    /// The default is 30 s.
+    /// How long running jobs may continue in a drain before they are
+    /// [cancelled](Running::cancelled). The default is 30 s.
     pub fn drain_timeout(self, drain_timeout: Duration) -> Self {
         Self { drain_timeout, ..self }
     }

@@ -1,6 +1,6 @@
 //! The loop of a [`Work`]. It has credit for one job for each worker, so it fetches nothing in
-//! advance. It handles all events that have arrived before it answers the server, so the outcomes of
-//! jobs that end together share a request.
+//! advance. It handles all events that have arrived before it answers the server, so the outcomes
+//! of jobs that end together share a request.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::future::{pending, poll_fn};
@@ -137,7 +137,8 @@ impl Supervisor {
                 _ = drain.wait_for(|it| *it), if takes => pool.drain(work.drain_timeout),
                 _ = look.tick() => pool.look(work.home.2.get() == State::Closed),
                 _ = report.tick(), if pool.queue.is_some() && reports.is_empty() => {
-                    let (queue, report) = (pool.queue.expect("it was found"), pool.report(&work.queue));
+                    let queue = pool.queue.expect("it was found");
+                    let report = pool.report(&work.queue);
                     reports.spawn(report::send(client.clone(), queue, report, news.clone()));
                 }
                 Some(Ok(sent)) = reports.join_next() => report::note_sent(sent, &mut complaint),

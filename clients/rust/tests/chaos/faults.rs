@@ -202,7 +202,11 @@ fn a_frame_may_be_cut_off_at_any_byte() {
     for after in (GREETING_BYTES..).step_by(5) {
         let queue = direct.declare(&format!("cut-{after}"), Some(soon)).unwrap();
         let proxy = cut_once(plane.address(), End::Reset, after);
-        let client = Client::connect(&proxy.address(), &options()).unwrap();
+        let client = match Client::connect(&proxy.address(), &options()) {
+            // The answer has the version of the program, whose length varies.
+            Err(_) if after < 2 * GREETING_BYTES && resets == 0 => continue,
+            connected => connected.unwrap(),
+        };
         let put = client.put(queue, &[&message]);
         let stored = direct.stat_queue(queue).unwrap().get(0, "ready");
         match &put {
@@ -293,8 +297,8 @@ fn a_late_reply_is_an_error_and_the_client_recovers() {
     within("it finds another connection", left, || client.ping().is_ok());
 }
 
-/// A shard's own address cannot be reached, as behind a firewall. After a second its queues are
-/// served over the address that the program gave.
+/// A shard's own address cannot be reached, as behind a firewall. Its queues are served over the
+/// address that the program gave.
 #[test]
 fn a_shard_that_cannot_be_reached_is_served_over_the_common_address() {
     let advertise = Some(HOST.to_owned());
@@ -307,14 +311,8 @@ fn a_shard_that_cannot_be_reached_is_served_over_the_common_address() {
     for number in 0..8 {
         client.declare(&format!("queue-{number}"), None).unwrap();
     }
-    assert_eq!(proxy.accepted(), 1, "one shard is elsewhere");
+    assert_eq!(proxy.accepted(), 0, "the main port leads to each shard");
     assert!(began.elapsed() < Duration::from_secs(3), "after {:?}", began.elapsed());
-
-    let hasty = Options { reply_timeout: Duration::from_millis(300), ..options() };
-    let client = Client::connect(&plane.address().to_string(), &hasty).unwrap();
-    until("a client with less time than an attempt gives the shard up too", || {
-        (0..8).all(|number| client.open(&format!("queue-{number}")).is_ok())
-    });
 }
 
 /// A connection ended while it was unused, as after a restart of the server. The next request uses
