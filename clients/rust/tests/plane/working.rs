@@ -66,7 +66,10 @@ impl Gate {
         Pool::start(address, (concurrency, PATIENCE), move |job| {
             gate.begun.lock().unwrap().push(String::from_utf8_lossy(job.payload()).into());
             let open = Arc::clone(&gate.open);
-            async move { Ok(open.acquire().await?.forget()) }
+            async move {
+                open.acquire().await?.forget();
+                Ok(())
+            }
         })
     }
 
