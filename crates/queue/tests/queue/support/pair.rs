@@ -99,7 +99,7 @@ impl Pair {
         let last = self.script.last_mut().expect("it was just pushed");
         *last += &format!(" -> {real}");
         if command.starts_with("advance") {
-            self.follow_lease_order();
+            self.follow_order_of_letters();
         }
         if ["take", "answers"].iter().any(|verb| command.starts_with(verb)) {
             self.follow_refused_dead_letters();
@@ -155,31 +155,41 @@ impl Pair {
         }
     }
 
-    /// If several leases end at the same time, the store chooses their order, which the order of
-    /// their dead letters shows.
-    fn follow_lease_order(&mut self) {
-        let mut order = std::collections::BTreeMap::new();
-        let alive = self.model.leases.iter().enumerate().filter(|(_, lease)| lease.alive);
-        for (index, lease) in alive {
-            let queue = self.model.queues.get(&lease.queue);
-            let Some(queue) = queue.filter(|queue| queue.options.deliveries_max > 0) else {
-                continue;
-            };
+    /// If several leases end at the same time, or several groups try their waiting dead letters
+    /// again, the store chooses their order, which the order of the dead letters shows.
+    fn follow_order_of_letters(&mut self) {
+        let Self { real, model, .. } = self;
+        let first_place = |queue: &str, group: &str, sequences: Vec<u64>| {
             let dead_letters = ["ready", "blocked"].map(|state| {
-                let command = format!("browse {}.dead {state} limit=1000000", queue.name);
-                self.real.browse(&command).unwrap_or_default()
+                let command = format!("browse {queue}.dead {state} limit=1000000");
+                real.browse(&command).unwrap_or_default()
             });
-            let unsettled = lease.messages.iter().filter(|(_, settled)| !settled);
-            let places = unsettled.filter_map(|(sequence, _)| {
-                let sequence = sequence_text(*sequence);
-                let origin = format!(" of {}:{sequence} by {} ", queue.name, lease.group);
+            let places = sequences.into_iter().filter_map(|sequence| {
+                let origin = format!(" of {queue}:{} by {group} ", sequence_text(sequence));
                 let letters = dead_letters.iter().flat_map(|it| it.split(", "));
                 let own = letters.filter(|it| it.contains(&origin));
                 own.filter_map(|it| Some(sequence_of(it.split_once(' ')?.0) as usize)).max()
             });
-            order.extend(places.min().map(|at| (index, at)));
+            places.min()
+        };
+        let mut order = std::collections::BTreeMap::new();
+        for (index, lease) in model.leases.iter().enumerate().filter(|(_, lease)| lease.alive) {
+            let queue = model.queues.get(&lease.queue);
+            let Some(queue) = queue.filter(|queue| queue.options.deliveries_max > 0) else {
+                continue;
+            };
+            let unsettled = lease.messages.iter().filter(|(_, settled)| !settled).map(|it| it.0);
+            let place = first_place(&queue.name, &lease.group, unsettled.collect());
+            order.extend(place.map(|at| (Event::Lease(index), at)));
         }
-        self.model.lease_order = order;
+        for (number, queue) in &model.queues {
+            for (name, group) in queue.groups.iter().filter(|it| !it.1.letters().is_empty()) {
+                let waiting = group.letters().into_iter().map(|it| it.0);
+                let place = first_place(&queue.name, name, waiting.collect());
+                order.extend(place.map(|at| (Event::Letters(*number, name.clone()), at)));
+            }
+        }
+        model.shown_order = order;
     }
 
     /// When a take reaches an expired message whose dead letter was refused, the dead letter is

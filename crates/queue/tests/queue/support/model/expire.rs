@@ -137,11 +137,13 @@ impl Model {
         at_ns == queue.messages[sequence].put_ns + queue.options.ttl_ms * 1_000_000
     }
 
-    /// The order of leases that end at the same time.
+    /// The order of leases that end at the same time, and of retries of dead letters.
     fn turn(&self, event: &Event) -> (usize, usize) {
-        let Event::Lease(lease) = event else { return (usize::MAX, 0) };
-        let shown = self.lease_order.get(lease).copied().unwrap_or(usize::MAX);
-        (shown, self.leases[*lease].timer_number)
+        let shown = self.shown_order.get(event).copied().unwrap_or(usize::MAX);
+        match event {
+            Event::Lease(lease) => (shown, self.leases[*lease].timer_number),
+            _ => (shown, 0),
+        }
     }
 
     /// The order in which the store processes past events of different kinds.

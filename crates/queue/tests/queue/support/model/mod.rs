@@ -122,9 +122,8 @@ pub struct Model {
     /// All names and numbers of queues, the newest last.
     known: Vec<(String, usize)>,
     pub leases: Vec<Lease>,
-    /// The order of leases that end at the same time, as the positions of their dead letters show
-    /// it.
-    pub lease_order: BTreeMap<usize, usize>,
+    /// The order of events at the same time, as the positions of their dead letters show it.
+    pub shown_order: BTreeMap<Event, usize>,
     pub requests: Vec<WaitingRequest>,
     subscriptions: Vec<usize>,
     /// Answers that can be given, in order.
@@ -148,7 +147,7 @@ impl Model {
             made: 0,
             known: Vec::new(),
             leases: Vec::new(),
-            lease_order: BTreeMap::new(),
+            shown_order: BTreeMap::new(),
             requests: Vec::new(),
             subscriptions: Vec::new(),
             due: VecDeque::new(),
