@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import socket
 import subprocess
 import threading
@@ -30,6 +31,12 @@ def free_port(following: int = 0) -> int:
                     probe.bind(("127.0.0.1", each))
             return port
     raise AssertionError("loopback has free ports")
+
+
+def freeze(process_id: int) -> None:
+    """Stops a child process. Its threads run on for a moment after the signal, so this waits."""
+    os.kill(process_id, signal.SIGSTOP)
+    os.waitid(os.P_PID, process_id, os.WSTOPPED | os.WNOWAIT)
 
 
 def until(

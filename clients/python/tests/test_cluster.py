@@ -10,7 +10,7 @@ from itertools import islice
 from pathlib import Path
 
 import pytest
-from server import PROGRAM, serving, until
+from server import PROGRAM, freeze, serving, until
 from test_grpc_page import run_with_services
 
 import ringway
@@ -134,7 +134,10 @@ def test_a_client_continues_with_the_next_leader(tmp_path: Path, end: int) -> No
         jobs = client.declare("jobs", dedup=600, lease=600, level="replicated")
         jobs.put("before")
         [first] = jobs.take()
-        os.kill(ids[leader], end)
+        if end == signal.SIGSTOP:
+            freeze(ids[leader])
+        else:
+            os.kill(ids[leader], end)
         jobs.put("after")
         first.ack()
         assert [message.payload for message in jobs.take()] == [b"after"]
@@ -153,7 +156,7 @@ def test_one_address_is_enough_to_leave_a_frozen_host(
         jobs = client.declare("jobs", dedup=600)
         jobs.put("before")
         until(lambda: knows_all_hosts(client))
-        os.kill(ids[frozen], signal.SIGSTOP)
+        freeze(ids[frozen])
         jobs.put("after")
         assert [message.payload for message in jobs.take(10)] == [b"before", b"after"]
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
 import socket
 import threading
 import time
@@ -15,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from server import Proxy, serving, until
+from server import Proxy, freeze, serving, until
 
 import ringway
 
@@ -56,7 +54,7 @@ def drops_replies(proxy: Proxy, _: int) -> None:
 
 
 def stands_still(_: Proxy, server: int) -> None:
-    os.kill(server, signal.SIGSTOP)
+    freeze(server)
 
 
 def does_not_answer_connections(proxy: Proxy, _: int) -> None:

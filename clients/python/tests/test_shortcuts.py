@@ -17,7 +17,7 @@ from typing import Any, Literal
 
 import pytest
 from plane import greeting
-from server import PROGRAM, Proxy, free_port, serving, until
+from server import PROGRAM, Proxy, free_port, freeze, serving, until
 from strangers import stranger
 from test_cluster import CONNECT, FORM, knows_all_hosts, start_hosts
 from test_grpc_page import run_with_services
@@ -354,7 +354,7 @@ def test_a_client_leaves_a_silent_host_behind_one_address_for_all(tmp_path: Path
         jobs.put("before")
         until(lambda: knows_all_hosts(client))
         service.target = hosts[0]
-        os.kill(ids[2], signal.SIGSTOP)
+        freeze(ids[2])
         jobs.put("after")
         assert [message.payload for message in jobs.take(10)] == [b"before", b"after"]
 
@@ -372,7 +372,7 @@ def test_a_host_that_greets_late_is_used_for_its_queues(tmp_path: Path) -> None:
         async def use() -> None:
             async with ringway.aio.connect(hosts[0]) as late:
                 await late.ping()
-                os.kill(ids[1], signal.SIGSTOP)
+                freeze(ids[1])
                 asyncio.get_running_loop().call_later(0.4, os.kill, ids[1], signal.SIGCONT)
                 queue = await late.declare(far, dedup=600)
                 while not is_direct(late, far) or is_passed_on(way_of(late, far)):

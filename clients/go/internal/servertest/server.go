@@ -91,8 +91,9 @@ func (s *Server) Start(flags ...string) error {
 
 // Signal sends a signal to the server, unless it has ended.
 func (s *Server) Signal(signal syscall.Signal) {
-	if s.process != nil {
-		s.process.Process.Signal(signal)
+	if s.process != nil && s.process.Process.Signal(signal) == nil && signal == syscall.SIGSTOP {
+		// Its threads run on for a moment after the signal.
+		syscall.Wait4(s.process.Process.Pid, nil, syscall.WUNTRACED, nil)
 	}
 }
 
