@@ -73,3 +73,6 @@ func (c *Client) IsDirect() bool {
 	}
 	return v != nil
 }
+
+// IsClosed reports whether a channel is closed.
+var IsClosed = isClosed

@@ -231,7 +231,7 @@ func TestNoRequestWaitsForAnAddressThatNeverAnswers(t *testing.T) {
 	release := sync.OnceFunc(func() { close(answers) })
 	defer release()
 	client := connect(t, follower.Address, redirected(func(address string) string {
-		if address != follower.Address && !isClosed(answers) {
+		if address != follower.Address && !ringway.IsClosed(answers) {
 			<-answers // even beyond the timeout of the attempt
 			return ""
 		}
@@ -249,15 +249,6 @@ func TestNoRequestWaitsForAnAddressThatNeverAnswers(t *testing.T) {
 	})
 	run(3)
 	put(ctx, t, held, "")
-}
-
-func isClosed(channel <-chan struct{}) bool {
-	select {
-	case <-channel:
-		return true
-	default:
-		return false
-	}
 }
 
 func TestPutsKeepTheirOrderWhenAShortcutBecomesReady(t *testing.T) {
