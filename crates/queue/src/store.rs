@@ -18,7 +18,7 @@ use crate::state::catalog::Catalog;
 use crate::state::control::Controlled;
 use crate::state::held::HeldPuts;
 use crate::state::leases::{Cuts, Leases};
-use crate::state::placements::Scratch;
+use crate::state::placements::SharedScratch;
 use crate::state::purges::Purge;
 use crate::state::quota::Uses;
 use crate::state::reserve::Rationed;
@@ -76,8 +76,8 @@ pub struct Store {
     pub(crate) books: Books,
     /// While memory is short, the bytes that the jobs of each queue may have.
     pub(crate) shortage: Option<usize>,
-    /// Working memory for puts. `None` before the first use, and while a put uses it.
-    pub(crate) scratch: Option<Box<Scratch>>,
+    /// Working memory for puts.
+    pub(crate) scratch: SharedScratch,
     /// Random numbers for back-offs.
     pub(crate) random: Random,
     /// The messages that a take selects. This buffer and the following ones are reused.
@@ -131,7 +131,7 @@ impl Store {
             schedule: Schedule::new(),
             books: Books::default(),
             shortage: None,
-            scratch: None,
+            scratch: SharedScratch::default(),
             random: Random::new(seed),
             selection: Selection::default(),
             claimed: Vec::new(),

@@ -123,7 +123,8 @@ impl Store {
         [&mut schedule.after, &mut schedule.at, &mut schedule.expiries]
             .into_iter()
             .for_each(|it| it.shrink());
-        (self.scratch, self.selection, self.cuts, self.books.reader) = Default::default();
+        self.scratch.free();
+        (self.selection, self.cuts, self.books.reader) = Default::default();
         (self.claimed, self.ending, self.record, self.dead_letter) = Default::default();
     }
 }

@@ -47,12 +47,13 @@ macro_rules! changes {
         }
 
         impl<'a> Change<'a> {
+            #[inline(never)]
             pub fn encode(&self, out: &mut Vec<u8>) {
                 self.encode_inline(out);
             }
 
             #[inline(always)]
-            fn encode_inline(&self, out: &mut Vec<u8>) {
+            pub fn encode_inline(&self, out: &mut Vec<u8>) {
                 match self {
                     $(Self::$name { $($field),* } => {
                         out.push($number);
@@ -61,8 +62,14 @@ macro_rules! changes {
                 }
             }
 
+            #[inline(never)]
             pub fn decode(reader: &mut Reader<'a>) -> Result<Self, Rejection> {
-                Ok(match reader.u8()? {
+                Self::decode_fields(reader.u8()?, reader)
+            }
+
+            #[inline(always)]
+            fn decode_fields(number: u8, reader: &mut Reader<'a>) -> Result<Self, Rejection> {
+                Ok(match number {
                     $($number => Self::$name { $($field: Field::read(reader)?),* },)*
                     _ => return Err(UNKNOWN_CHANGE),
                 })
@@ -220,6 +227,27 @@ changes! {
 }
 
 impl<'a> Change<'a> {
+    /// Decodes the next change and passes it to `then`, with the reader after it. The changes that
+    /// each job causes get their own copy of `then`, in which no further match on the kind is left.
+    #[inline(always)]
+    pub fn with_next<T>(
+        reader: &mut Reader<'a>,
+        then: impl FnOnce(Self, &mut Reader<'a>) -> Result<T, Rejection>,
+    ) -> Result<T, Rejection> {
+        macro_rules! frequent {
+            ($($number:literal)*) => {
+                match reader.peek() {
+                    $([$number, rest @ ..] => {
+                        *reader = Reader::new(rest);
+                        then(Self::decode_fields($number, reader)?, reader)
+                    })*
+                    _ => then(Self::decode(reader)?, reader),
+                }
+            };
+        }
+        frequent!(1 11 15 17 46 56)
+    }
+
     /// Describes records that were stored in a queue, from `sequence` on.
     #[inline]
     pub fn stored(queue: u32, sequence: u64, records: &Records<'a>) -> Self {
@@ -274,6 +302,12 @@ impl Recorded {
         self.last.1
     }
 
+    #[inline(never)]
+    fn note_time(&mut self, now: Now) {
+        Change::Time { ns: now.ns, wall_ms: now.wall_ms }.encode_inline(&mut self.bytes);
+        self.noted = Some(now);
+    }
+
     pub(crate) fn set_level(&mut self, queue: u32, level: Level) {
         match level {
             Level::Durable | Level::Replicated => self.levels.remove(&queue),
@@ -290,6 +324,23 @@ impl Changes {
         if self.recorded.is_some() {
             self.write(&change());
         }
+    }
+
+    /// Like [`Changes::record`], for a frequent change of the messages of the queue in a slot. Each
+    /// caller gets an encoder for its kind of change alone.
+    #[inline(always)]
+    pub fn record_often<'a>(&mut self, queue: u32, change: impl FnOnce() -> Change<'a>) {
+        if self.recorded.is_some() {
+            self.write_often(queue, change);
+        }
+    }
+
+    #[inline(never)]
+    fn write_often<'a>(&mut self, queue: u32, change: impl FnOnce() -> Change<'a>) {
+        let Some(out) = self.begin(Some(queue)) else { return };
+        let change = change();
+        debug_assert!(change.is_of_messages() && change.queue() == Some(queue));
+        change.encode_inline(out);
     }
 
     #[cold]
@@ -319,9 +370,7 @@ impl Changes {
         recorded.must_sync |= level != Level::Written;
         self.journal.append();
         if recorded.noted != Some(self.now) {
-            let Now { ns, wall_ms } = self.now;
-            Change::Time { ns, wall_ms }.encode(&mut recorded.bytes);
-            recorded.noted = Some(self.now);
+            recorded.note_time(self.now);
         }
         Some(&mut recorded.bytes)
     }
@@ -506,6 +555,7 @@ macro_rules! numbers {
                 out.extend_from_slice(&self.to_le_bytes());
             }
 
+            #[inline]
             fn read(reader: &mut Reader<'_>) -> Result<Self, Rejection> {
                 reader.$type()
             }
@@ -523,6 +573,7 @@ macro_rules! ids {
                 self.0.write(out);
             }
 
+            #[inline]
             fn read(reader: &mut Reader<'_>) -> Result<Self, Rejection> {
                 Field::read(reader).map(Self)
             }
@@ -572,6 +623,7 @@ impl<'a> Field<'a> for &'a [u8] {
         out.extend_from_slice(self);
     }
 
+    #[inline]
     fn read(reader: &mut Reader<'a>) -> Result<Self, Rejection> {
         let length = reader.u32()? as usize;
         reader.bytes(length)
@@ -599,6 +651,7 @@ impl Field<'_> for Piece {
         (self.losses as u8).write(out);
     }
 
+    #[inline]
     fn read(reader: &mut Reader<'_>) -> Result<Self, Rejection> {
         Ok(Self {
             sequence: reader.u64()?,
@@ -665,6 +718,7 @@ impl<'a, T: Field<'a> + Copy> Field<'a> for List<'a, T> {
         }
     }
 
+    #[inline]
     fn read(reader: &mut Reader<'a>) -> Result<Self, Rejection> {
         let count = reader.u32()?;
         let whole = reader.peek();

@@ -142,8 +142,8 @@ impl Store {
         found.counters.puts += wanted.messages;
         found.puts.add(now.ns, records.count());
         found.used_ns = now.ns;
-        let changes = &mut self.segments.changes;
-        changes.record(|| Change::stored(put.queue.slot() as u32, first_sequence, records));
+        let slot = put.queue.slot() as u32;
+        self.segments.changes.record_often(slot, || Change::stored(slot, first_sequence, records));
         found.check_some(found.counters.puts, records.count());
         if !self.waits.slots.is_empty() && found.groups.wait() {
             self.offer_all(put.queue);
@@ -406,7 +406,7 @@ impl Store {
         now: Now,
         stored: &mut Stored,
     ) -> Result<(), Rejection> {
-        let mut scratch = self.scratch.take().unwrap_or_default();
+        let mut scratch = self.scratch.take();
         scratch.ids.clear();
         let outcome = self.admit(put, first, now, &mut scratch, stored);
         if outcome.is_err()
@@ -419,7 +419,7 @@ impl Store {
             // No message refers to the uploads of duplicates.
             self.abandon_named(put.records);
         }
-        self.scratch = Some(scratch);
+        self.scratch.put_back(scratch);
         outcome
     }
 
@@ -481,25 +481,15 @@ impl Store {
         now: Now,
         scratch: &mut Scratch,
     ) -> Result<(), Rejection> {
-        let (id, mut wanted) = (put.queue, [const { None }; LOGS]);
+        let id = put.queue;
         let queue = self.catalog.get_mut(id)?;
         let has_quotas = queue.quotas != 0;
         queue.gather(put.records, now, scratch, true);
         if !scratch.ids.is_empty() {
             queue.prepare_fifo(put.records, now, scratch).inspect_err(|_| queue.sweep_keys())?;
         }
-        let mut needed = Wanted { messages: 0, bytes: blob_bytes };
-        for (part, wanted) in scratch.parts.iter().zip(&mut wanted) {
-            if part.count > 0 {
-                let records = match part.bytes.is_empty() {
-                    true => put.records,
-                    false => Records::parse(&part.bytes, part.count)?,
-                };
-                needed.messages += u64::from(records.count());
-                needed.bytes += records.as_bytes().len() as u64;
-                *wanted = Some(records);
-            }
-        }
+        let (messages, bytes) = scratch.new_messages(put.records);
+        let needed = Wanted { messages, bytes: blob_bytes + bytes };
         if needed.messages == 0 {
             // Duplicates need no room, even if the queue exceeds its limits.
             return Ok(());
@@ -513,31 +503,35 @@ impl Store {
             outcome = make_room(queue, &mut self.segments, needed, !self.controlled.is_redriving);
         }
         outcome.inspect_err(|_| queue.sweep_keys())?;
-        let added = self.append_parts(id, &wanted, now, &mut scratch.firsts);
-        self.follow_parts(id, added, now, scratch);
+        for priority in scratch.logs() {
+            let Part { bytes, count, .. } = &scratch.parts[priority];
+            let part;
+            let records = if bytes.is_empty() {
+                &put.records
+            } else {
+                part = Records::parse(bytes, *count).expect("they are parts of a valid batch");
+                &part
+            };
+            scratch.firsts[priority] = self.append_part(id, priority, records, now);
+        }
+        self.follow_parts(id, messages, now, scratch);
         Ok(())
     }
 
-    /// Appends records to their logs, and stores the first sequence of each part in `firsts`.
-    /// Returns the number of records.
-    pub(crate) fn append_parts(
+    /// Appends records to a log, and returns their first sequence.
+    pub(crate) fn append_part(
         &mut self,
         id: QueueId,
-        wanted: &[Option<Records<'_>>; LOGS],
+        priority: usize,
+        records: &Records<'_>,
         now: Now,
-        firsts: &mut [u64; LOGS],
     ) -> u64 {
         let slot = id.slot() as u32;
         let queue = self.catalog.at_mut(slot);
-        let mut added = 0;
-        for (priority, records) in wanted.iter().enumerate() {
-            let Some(records) = records else { continue };
-            added += u64::from(records.count());
-            firsts[priority] = queue.logs.make(priority).next_sequence();
-            queue.append(&mut self.segments, priority, records, now);
-            self.segments.changes.record(|| Change::stored(slot, firsts[priority], records));
-        }
-        added
+        let first = queue.logs.make(priority).next_sequence();
+        queue.append(&mut self.segments, priority, records, now);
+        self.segments.changes.record_often(slot, || Change::stored(slot, first, records));
+        first
     }
 
     /// Completes a put whose messages have just been appended: updates counters, keys, blobs and
@@ -553,9 +547,8 @@ impl Store {
         let queue = self.catalog.at_mut(slot);
         queue.counters.puts += added;
         queue.puts.add(now.ns, added as u32);
-        for (priority, part) in scratch.parts.iter().enumerate().filter(|(_, part)| part.count > 0)
-        {
-            self.follow_up(id, priority, part, now);
+        for priority in scratch.logs() {
+            self.follow_up(id, priority, &scratch.parts[priority], now);
         }
         self.catalog.at_mut(slot).sweep_keys();
         if !scratch.blobs.is_empty() {

@@ -335,7 +335,7 @@ impl Store {
         }
         let tail = self.segments.slots.get(queue.logs.at(priority).tail);
         tail.into_iter().for_each(Segment::prefetch_whole);
-        let (id, mut scratch) = (queue.id, self.scratch.take().unwrap_or_default());
+        let (id, mut scratch) = (queue.id, self.scratch.take());
         scratch.placements.clear();
         scratch.ids.clear();
         scratch.together = Some(priority);
@@ -344,12 +344,10 @@ impl Store {
         if records.tags().meets(Tags::KEY | Tags::SESSION) {
             self.segments.changes.keyed.insert(slot);
         }
-        let mut wanted = [const { None }; LOGS];
-        wanted[priority] = Some(records);
         let held = self.hold_blobs(&Put::new(id, records), &mut scratch);
-        let added = self.append_parts(id, &wanted, now, &mut scratch.firsts);
-        self.follow_parts(id, added, now, &mut scratch);
-        self.scratch = Some(scratch);
+        scratch.firsts[priority] = self.append_part(id, priority, &records, now);
+        self.follow_parts(id, records.count().into(), now, &mut scratch);
+        self.scratch.put_back(scratch);
         held.map(|_| ())
     }
 
@@ -360,12 +358,12 @@ impl Store {
             return;
         }
         let (window, mut scratch) = (&mut queue.memory().window, self.scratch.take());
-        let ids = &mut scratch.get_or_insert_default().ids;
+        let ids = &mut scratch.ids;
         ids.read(records, window);
         if ids.note(window, now.ms()) {
             ids.answer(window, sequence, now.ms());
         }
-        self.scratch = scratch;
+        self.scratch.put_back(scratch);
         self.watch_memory(slot);
     }
 

@@ -28,7 +28,7 @@ use crate::log::changes::{Change, UNFIT};
 use crate::log::logs::{LOGS, SCHEDULED, first_of, priority_of};
 use crate::log::piece::Alike;
 use crate::log::segment::Segment;
-use crate::log::segment::outline::{PLAIN, visit_records};
+use crate::log::segment::outline::{PLAIN, visit_records, visit_records_with};
 use crate::state::control::jobs::noted;
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -53,12 +53,15 @@ pub struct Payload<'a> {
 pub struct Payloads {
     /// The ids of the queues, by their slots. The server chooses those, so a simple hash is safe.
     queues: FnvHashMap<u32, QueueId>,
+    /// A reused buffer.
+    stub: Vec<u8>,
 }
 
 impl Payloads {
     /// Continues after changes that have left these queues.
     pub fn after(queues: &[QueueId]) -> Self {
-        Self { queues: queues.iter().map(|queue| (queue.slot() as u32, *queue)).collect() }
+        let queues = queues.iter().map(|queue| (queue.slot() as u32, *queue)).collect();
+        Self { queues, stub: Vec::new() }
     }
 
     /// Returns the queues that the changes so far have left.
@@ -77,9 +80,14 @@ impl Payloads {
     ) -> Result<Ended, Rejection> {
         let (mut reader, mut ends) = (Reader::new(changes), Ended::default());
         while !reader.is_empty() {
-            let change = Change::decode_series(&mut reader)?;
-            self.of(&change)?.into_iter().for_each(&mut visit);
-            ends.add(&change);
+            Change::with_next(
+                &mut reader,
+                #[inline(always)]
+                |change, _| {
+                    ends.add(&change);
+                    self.of(&change).map(|payload| payload.into_iter().for_each(&mut visit))
+                },
+            )?;
         }
         Ok(ends)
     }
@@ -91,7 +99,7 @@ impl Payloads {
         out: &mut Vec<u8>,
         visit: impl FnMut(Payload<'a>),
     ) -> Result<Ended, Rejection> {
-        self.rewrite(changes, Change::decode, out, visit)
+        self.rewrite(changes, false, out, visit)
     }
 
     /// Like [`Payloads::outline`], and joins series of changes. The result must not be stored.
@@ -101,53 +109,73 @@ impl Payloads {
         out: &mut Vec<u8>,
         visit: impl FnMut(Payload<'a>),
     ) -> Result<Ended, Rejection> {
-        self.rewrite(changes, Change::decode_series, out, visit)
+        self.rewrite(changes, true, out, visit)
     }
 
     fn rewrite<'a>(
         &mut self,
         changes: &'a [u8],
-        decode: impl Fn(&mut Reader<'a>) -> Result<Change<'a>, Rejection>,
+        joins: bool,
         out: &mut Vec<u8>,
         mut visit: impl FnMut(Payload<'a>),
     ) -> Result<Ended, Rejection> {
-        let (mut reader, mut ends) = (Reader::new(changes), Ended::default());
-        while !reader.is_empty() {
-            let (rest, change) = (reader.peek(), decode(&mut reader)?);
-            self.of(&change)?.into_iter().for_each(&mut visit);
-            ends.add(&change);
-            match change {
-                Change::Held { queue, sequence, count, records }
-                | Change::Stored { queue, sequence, count, records } => {
-                    let records = Records::parse(records, count)?;
-                    let head = Change::Outlined { queue: self.id(queue)?, sequence, rows: &[] };
-                    encode_with(&head, out, |out| write_rows(records, out));
-                    let has_ids = records.tags().meets(Tags::DEDUPLICATION);
-                    if has_ids && matches!(change, Change::Stored { .. }) {
-                        let head = Change::Identified { queue, sequence, count, records: &[] };
-                        encode_with(&head, out, |out| write_ids(records, out));
+        // Most changes stay as they are, and are copied together with their neighbours.
+        let (mut reader, mut uncopied, mut ends) = (Reader::new(changes), changes, Ended::default());
+        while let rest @ [_, ..] = reader.peek() {
+            Change::with_next(
+                &mut reader,
+                #[inline(always)]
+                |mut change, reader| {
+                    let after_first = reader.peek().len();
+                    if joins {
+                        change = change.with_series(rest, reader)?;
                     }
-                }
-                Change::Chunk { queue, blob, offset, total, bytes } => {
-                    let length = bytes.len() as u32;
-                    Change::OutlinedChunk { queue, blob, offset, total, length }.encode(out);
-                }
-                Change::History { queue, kind, position, bytes } => {
-                    let (queue, length) = (self.id(queue)?, bytes.len() as u32);
-                    Change::OutlinedHistory { queue, kind, position, length }.encode(out);
-                }
-                Change::LeasedEach { .. } | Change::AcknowledgedEach { .. } => change.encode(out),
-                _ => out.extend_from_slice(&rest[..rest.len() - reader.peek().len()]),
-            }
+                    self.of(&change)?.into_iter().for_each(&mut visit);
+                    ends.add(&change);
+                    if has_outline(&change) || reader.peek().len() < after_first {
+                        out.extend_from_slice(&uncopied[..uncopied.len() - rest.len()]);
+                        uncopied = reader.peek();
+                        self.write_outline(change, out)?;
+                    }
+                    Ok(())
+                },
+            )?;
         }
+        out.extend_from_slice(uncopied);
         Ok(ends)
     }
 
+    #[inline(always)]
+    fn write_outline(&mut self, change: Change<'_>, out: &mut Vec<u8>) -> Result<(), Rejection> {
+        match change {
+            Change::Held { queue, sequence, count, records }
+            | Change::Stored { queue, sequence, count, records } => {
+                let (id, records) = (self.id(queue)?, Records::parse(records, count)?);
+                write_rows((id, sequence), &records, &mut self.stub, out);
+                let has_ids = records.tags().meets(Tags::DEDUPLICATION);
+                if has_ids && matches!(change, Change::Stored { .. }) {
+                    write_ids((queue, sequence), &records, out);
+                }
+            }
+            Change::Chunk { queue, blob, offset, total, bytes } => {
+                let length = bytes.len() as u32;
+                Change::OutlinedChunk { queue, blob, offset, total, length }.encode(out);
+            }
+            Change::History { queue, kind, position, bytes } => {
+                let (queue, length) = (self.id(queue)?, bytes.len() as u32);
+                Change::OutlinedHistory { queue, kind, position, length }.encode(out);
+            }
+            series => series.encode(out),
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
     fn id(&self, slot: u32) -> Result<QueueId, Rejection> {
         self.queues.get(&slot).copied().ok_or(UNFIT)
     }
 
-    #[inline]
+    #[inline(always)]
     fn of<'a>(&mut self, change: &Change<'a>) -> Result<Option<Payload<'a>>, Rejection> {
         match *change {
             Change::Declared { queue, .. } => _ = self.queues.insert(queue.slot() as u32, queue),
@@ -162,7 +190,7 @@ impl Payloads {
     }
 
     /// Returns the payloads of one change. `id` returns the queue in a slot.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of_change<'a>(
         change: &Change<'a>,
         id: impl Fn(u32) -> Option<QueueId>,
@@ -187,33 +215,54 @@ impl Payloads {
     }
 }
 
+/// Returns true if a change has another form without its payloads.
+#[inline(always)]
+fn has_outline(change: &Change<'_>) -> bool {
+    use Change::{Chunk, Held, History, Stored};
+    matches!(change, Held { .. } | Stored { .. } | Chunk { .. } | History { .. })
+}
+
 /// Encodes a change whose last field is empty, with the bytes that `write` appends in this field.
+#[inline(always)]
 fn encode_with(change: &Change<'_>, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    change.encode(out);
+    change.encode_inline(out);
     let start = out.len();
     write(out);
     let length = (out.len() - start) as u32;
     out[start - 4..start].copy_from_slice(&length.to_le_bytes());
 }
 
-/// Appends the rows of messages that were put together.
-fn write_rows(records: Records<'_>, out: &mut Vec<u8>) {
-    let is_plain = records.tags() == Tags::NONE;
-    if is_plain && records.count() > 0 {
-        write_row(out, records.count(), 0, None, PLAIN);
-    }
-    visit_records(records.as_bytes(), |run, stub| {
-        if !is_plain {
-            write_row(out, run.0, 0, None, stub);
+/// Appends the outline of messages that were put together.
+#[inline(never)]
+fn write_rows(
+    (queue, sequence): (QueueId, u64),
+    records: &Records<'_>,
+    stub: &mut Vec<u8>,
+    out: &mut Vec<u8>,
+) {
+    encode_with(&Change::Outlined { queue, sequence, rows: &[] }, out, |out| {
+        let is_plain = records.tags() == Tags::NONE;
+        if is_plain {
+            write_row(out, records.count(), 0, None, PLAIN);
         }
-        write_lengths(out, run);
+        visit_records_with(stub, records.as_bytes(), |run, stub| {
+            if !is_plain {
+                write_row(out, run.0, 0, None, stub);
+            }
+            write_lengths(out, run);
+        });
     });
 }
 
-fn write_ids(records: Records<'_>, out: &mut Vec<u8>) {
-    for id in records.iter().map(|record| record.deduplication_id()) {
-        record::write(out, id.map(Attribute::DeduplicationId).as_slice(), &[]);
-    }
+/// Appends their deduplication ids.
+#[inline(never)]
+fn write_ids((queue, sequence): (u32, u64), records: &Records<'_>, out: &mut Vec<u8>) {
+    let head = Change::Identified { queue, sequence, count: records.count(), records: &[] };
+    encode_with(&head, out, |out| {
+        for id in records.iter().map(|record| record.deduplication_id()) {
+            record::write(out, id.map(Attribute::DeduplicationId).as_slice(), &[]);
+        }
+    });
 }
 
 /// An estimate of the payloads that some changes end.
@@ -227,7 +276,7 @@ pub struct Ended {
 }
 
 impl Ended {
-    #[inline]
+    #[inline(always)]
     fn add(&mut self, change: &Change<'_>) {
         let (is_any, count) = match *change {
             Change::Leased { messages, .. } => {
@@ -319,6 +368,7 @@ struct Row<'a> {
     lengths: &'a [u8],
 }
 
+#[inline(always)]
 pub(super) fn write_row(
     out: &mut Vec<u8>,
     count: u32,
@@ -448,7 +498,7 @@ impl Store {
         if priority >= LOGS || queue.logs.make(priority).next_sequence() != sequence {
             return Err(UNFIT);
         }
-        let (mut scratch, mut stubs) = (self.scratch.take().unwrap_or_default(), Vec::new());
+        let (mut scratch, mut stubs) = (self.scratch.take(), Vec::new());
         scratch.placements.clear();
         scratch.ids.clear();
         scratch.together = Some(priority);
@@ -477,7 +527,7 @@ impl Store {
             sequence += u64::from(count);
         }
         debug_assert_eq!(self.catalog.get(id)?.logs.at(priority).next_sequence(), sequence);
-        self.scratch = Some(scratch);
+        self.scratch.put_back(scratch);
         Ok(())
     }
 

@@ -1,6 +1,10 @@
 //! Places the messages of a put. Before any message is stored, this module finds the duplicates and
 //! chooses a log for each new message. Afterwards it describes the result.
 
+use std::cell::Cell;
+use std::fmt;
+use std::rc::Rc;
+
 use ringway_protocol::record::record_bytes;
 use ringway_protocol::reply::{PutOutcome, PutRun, Receipt};
 use ringway_protocol::{Level, Record, Records, Tags};
@@ -9,7 +13,7 @@ use super::control::tracking::Claims;
 use super::dedup::Batch;
 use super::queue::{Queue, lifetime_ms};
 use crate::clock::Now;
-use crate::containers::heap::heap;
+use crate::containers::heap::{Heap, heap};
 use crate::log::blobs::Naming;
 use crate::log::changes::Stretch;
 use crate::log::logs::{LOGS, SCHEDULED};
@@ -62,6 +66,8 @@ pub(crate) struct Scratch {
     /// The log to which the whole batch goes unchanged, if there is one.
     pub together: Option<usize>,
     pub parts: [Part; LOGS],
+    /// A bit for each part that has records.
+    used: u16,
     /// The sequence of the first message of each part, after the parts have been stored.
     pub firsts: [u64; LOGS],
     pub ids: Batch,
@@ -75,6 +81,17 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
+    /// Returns the numbers of the logs whose parts have records, in ascending order.
+    #[inline]
+    pub fn logs(&self) -> impl Iterator<Item = usize> + use<> {
+        let mut left = self.used;
+        std::iter::from_fn(move || {
+            let first = std::num::NonZero::new(left)?.trailing_zeros();
+            left &= left - 1;
+            Some(first as usize)
+        })
+    }
+
     /// Returns how many records of a batch are not duplicates, and their bytes.
     pub fn new_messages(&self, records: Records<'_>) -> (u64, u64) {
         if self.together.is_some() {
@@ -146,7 +163,8 @@ impl Queue {
 
     /// Gathers the records for each log. Ignores their keys unless `keyed` is true.
     pub fn gather(&mut self, records: Records<'_>, now: Now, scratch: &mut Scratch, keyed: bool) {
-        scratch.parts.iter_mut().filter(|part| part.count > 0).for_each(Part::clear);
+        scratch.logs().for_each(|log| scratch.parts[log].clear());
+        scratch.used = scratch.together.map_or(0, |log| 1 << log);
         let has_sessions = keyed && records.tags().meets(Tags::SESSION);
         if let Some(priority) = scratch.together {
             let part = &mut scratch.parts[priority];
@@ -171,6 +189,7 @@ impl Queue {
             rest = after;
             let Placement::Priority(priority) = placement else { continue };
             let part = &mut scratch.parts[*priority];
+            scratch.used |= 1 << priority;
             part.bytes.extend_from_slice(bytes);
             if *priority == SCHEDULED {
                 part.due.push(due(&record, now));
@@ -378,6 +397,47 @@ impl Stored {
             let PutRun { first_sequence, count, outcome } = run;
             Stretch { first_sequence, count, what: outcome as u32 }
         })
+    }
+}
+
+/// The [`Scratch`] of all stores of a shard, which thus stays in the processor's cache.
+#[derive(Clone, Default)]
+pub(crate) struct SharedScratch(Rc<Cell<Option<Box<Scratch>>>>);
+
+impl SharedScratch {
+    /// Takes it out. A put within a put gets a new one.
+    #[inline]
+    pub fn take(&self) -> Box<Scratch> {
+        self.0.take().unwrap_or_default()
+    }
+
+    #[inline]
+    pub fn put_back(&self, scratch: Box<Scratch>) {
+        self.0.set(Some(scratch));
+    }
+
+    pub fn free(&self) {
+        self.0.set(None);
+    }
+
+    pub fn bytes(&self) -> usize {
+        let scratch = self.0.take();
+        let bytes = scratch.heap_bytes();
+        self.0.set(scratch);
+        bytes
+    }
+}
+
+/// A store counts it only if it belongs to no shard.
+impl Heap for SharedScratch {
+    fn heap_bytes(&self) -> usize {
+        if Rc::strong_count(&self.0) == 1 { self.bytes() } else { 0 }
+    }
+}
+
+impl fmt::Debug for SharedScratch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SharedScratch")
     }
 }
 

@@ -11,6 +11,7 @@ use crate::containers::tally::Total;
 use crate::limits::SPARE_BUFFER_BYTES_MAX;
 use crate::log::journal::Journal;
 use crate::state::leases::LeasesByConsumer;
+use crate::state::placements::SharedScratch;
 use crate::state::reserve::Reserve;
 use crate::state::waits::HeldByAsker;
 use crate::store::Store;
@@ -22,6 +23,7 @@ pub(crate) struct Shared {
     /// The partition under which the stores publish their usage of quotas.
     pub first_partition: Option<usize>,
     pub queues: Total,
+    pub scratch: SharedScratch,
     leases: Total,
     further_leased: Total,
     reserve: Rc<Reserve>,
@@ -45,6 +47,7 @@ impl Store {
         if let Some((ledger, first)) = self.uses.ledger.as_mut().zip(shard.first_partition) {
             ledger.shard = first;
         }
+        self.scratch = shard.scratch.clone();
         self.catalog.count.join(&shard.queues);
         self.leases.join(&shard.leases, &shard.leases_by_consumer);
         self.leases.further.join(&shard.further_leased);

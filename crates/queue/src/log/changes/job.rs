@@ -39,6 +39,7 @@ impl Job {
 
 /// Only finished jobs are encoded.
 impl Field<'_> for Job {
+    #[inline]
     fn write(&self, out: &mut Vec<u8>) {
         self.id.write(out);
         [self.sequence, self.put_ms, self.ended_ms].iter().for_each(|number| number.write(out));
@@ -46,6 +47,7 @@ impl Field<'_> for Job {
         out.push(OUTCOMES.iter().position(|it| *it == self.state).expect("it is finished") as u8);
     }
 
+    #[inline]
     fn read(reader: &mut Reader<'_>) -> Result<Self, Rejection> {
         Ok(Self {
             id: Field::read(reader)?,

@@ -87,12 +87,23 @@ impl<'a> Change<'a> {
     /// Decodes the next change, together with those that continue it as a series.
     #[inline]
     pub(crate) fn decode_series(reader: &mut Reader<'a>) -> Result<Self, Rejection> {
-        let (bytes, change) = (reader.peek(), Self::decode(reader)?);
-        match change {
+        let bytes = reader.peek();
+        Self::decode(reader)?.with_series(bytes, reader)
+    }
+
+    /// Joins a change with those that continue it, which it removes from `reader`. `bytes` begin
+    /// with its encoding.
+    #[inline(always)]
+    pub(crate) fn with_series(
+        self,
+        bytes: &[u8],
+        reader: &mut Reader<'a>,
+    ) -> Result<Self, Rejection> {
+        match self {
             Self::Leased { queue, group, lease, ends_ns, messages } => {
                 let is_one = matches!(messages, List::Written { count: 1, .. });
                 let first = messages.iter().next().filter(|it| it.count == 1 && !it.is_settled());
-                let Some(first) = first.filter(|_| is_one) else { return Ok(change) };
+                let Some(first) = first.filter(|_| is_one) else { return Ok(self) };
                 let more = repeats::<LEASED_BYTES, _>(bytes, LEASED_COUNTERS);
                 reader.bytes(more * LEASED_BYTES)?;
                 let messages = Piece { count: 1 + more as u32, ..first };
@@ -103,7 +114,7 @@ impl<'a> Change<'a> {
                 reader.bytes(more * ACKNOWLEDGED_BYTES)?;
                 Ok(Self::AcknowledgedEach { queue, lease, count: 1 + more as u32 })
             }
-            _ => Ok(change),
+            _ => Ok(self),
         }
     }
 }

@@ -216,8 +216,10 @@ pub fn visit_records_with(
             visit((count, length as u32), stub);
         } else {
             let header = records.first_chunk::<RECORD_HEADER_BYTES>();
-            count += rest.chunks_exact(length).take_while(|it| it.first_chunk() == header).count()
-                as u32;
+            let mut rest = rest;
+            while rest.first_chunk() == header {
+                (count, rest) = (count + 1, &rest[length..]);
+            }
             visit((count, length as u32), PLAIN);
         }
         records = &records[count as usize * length..];

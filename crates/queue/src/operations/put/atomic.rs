@@ -104,14 +104,14 @@ impl Store {
         if queue.held_puts.puts > 0 {
             return Err(queue.refusal_behind_held_puts(put));
         }
-        let mut scratch = self.scratch.take().unwrap_or_default();
+        let mut scratch = self.scratch.take();
         scratch.ids.clear();
         queue.decide(put.records, now, &mut scratch);
         if !scratch.ids.is_empty() {
             queue.memory().window.withdraw();
         }
         let (new, bytes) = scratch.new_messages(put.records);
-        self.scratch = Some(scratch);
+        self.scratch.put_back(scratch);
         if new == 0 {
             return Ok(());
         }

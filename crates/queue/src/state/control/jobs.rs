@@ -495,9 +495,10 @@ impl Jobs {
     pub fn record_ends(&mut self, changes: &mut Changes) {
         let (queue, (jobs, labels)) = (self.queue, &mut self.unrecorded);
         if !jobs.is_empty() {
-            changes.record(|| Change::JobsEnded { queue, jobs: changes::List::Values(jobs) });
+            let (count, ended) = (jobs.len() as u32, changes::List::Values(jobs));
+            changes.record_often(queue, || Change::JobsEnded { queue, jobs: ended });
             if changes.allow_owners() {
-                changes.record(|| Change::JobsLabelled { queue, count: jobs.len() as u32, labels });
+                changes.record_often(queue, || Change::JobsLabelled { queue, count, labels });
             }
             jobs.clear();
             labels.clear();

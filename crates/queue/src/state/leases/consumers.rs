@@ -79,8 +79,7 @@ impl Default for LeasesByConsumer {
 #[derive(Debug)]
 pub(crate) struct Consumers {
     pub leases: LeasesByConsumer,
-    /// The hash of the partition.
-    salt: u16,
+    partition: u16,
     /// True if a consumer's last lease has ended since the waiting suspects were last offered.
     pub is_any_free: bool,
     /// The consumers that hold a suspect with the slots of their queues, and the lease slots of
@@ -94,14 +93,13 @@ pub(crate) struct Consumers {
 impl Consumers {
     pub fn new(partition: u8) -> Self {
         let (leases, holders, suspects, turns) = Default::default();
-        // The factor is unrelated to that of a consumer's hash, so that the two do not cancel out.
-        let salt = u16::from(partition).wrapping_mul(0x6a09);
-        Self { leases, salt, is_any_free: false, holders, suspects, turns }
+        Self { leases, partition: partition.into(), is_any_free: false, holders, suspects, turns }
     }
 
+    /// The counts of one consumer are adjacent, so that many partitions share a cache line.
     #[inline]
     fn index(&self, consumer: Consumer) -> usize {
-        usize::from(consumer.0 ^ self.salt)
+        usize::from(consumer.0 ^ self.partition)
     }
 
     #[inline(always)]
