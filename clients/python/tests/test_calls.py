@@ -189,6 +189,8 @@ def test_a_put_without_a_reply_is_repeated(
         job = job_of(jobs)
         proxy.drop_replies_after = None
         proxy.break_connections(drop_replies=False)
+        # A call that has its result no longer repeats its put.
+        until(lambda: jobs.stat()["duplicates" if dedup else "ready"] == 1)
         job.reply("result")
         assert call.result() == b"result"
         assert queue.stat()["ready"] == (dedup == 0)
