@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
 
+use ringway_protocol::name::REPORTS;
 use ringway_protocol::{QueueId, SpreadOrder};
 
 use super::payloads::write_outlined;
@@ -59,13 +60,19 @@ impl Store {
         self.segments.changes.record_time();
     }
 
-    /// Returns the number of messages that are lost if the process ends now. Visits the queues that
-    /// are only in memory.
+    /// Returns the number of messages that are lost if the process ends now, without the reports of
+    /// pools, which nobody takes. Visits the queues that are only in memory.
     pub fn messages_at_risk(&self) -> u64 {
-        let Some(recorded) = &self.segments.changes.recorded else { return self.messages() };
+        let Some(recorded) = &self.segments.changes.recorded else {
+            return self.messages() - self.reports();
+        };
         let in_memory = recorded.levels.iter().filter(|(_, level)| level.is_memory());
         let queues = in_memory.filter_map(|(slot, _)| self.catalog.find(*slot));
-        queues.map(|queue| queue.logs.live()).sum()
+        queues.filter(|it| it.name.as_str() != REPORTS).map(|queue| queue.logs.live()).sum()
+    }
+
+    fn reports(&self) -> u64 {
+        self.open(REPORTS).and_then(|id| self.catalog.get(id)).map_or(0, |it| it.logs.live())
     }
 
     /// Returns true if changes of a queue's messages are recorded, so that replies to requests for
