@@ -197,7 +197,8 @@ func (r *replyQueue) run(client *Client) {
 		q, state.err = client.Declare(ctx, name, QueueIdle(replyQueueIdle), QueueDeliveriesMax(0))
 		if state.err == nil {
 			r.queue.Store(q)
-			state.feed, state.err = q.openFeed(ctx, feedSettings{"", 0, replyCredit, replyCredit})
+			settings := feedSettings{credit: replyCredit, creditMax: replyCredit}
+			state.feed, state.err = q.openFeed(ctx, settings)
 		}
 		if ctx.Err() != nil {
 			return

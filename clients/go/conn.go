@@ -334,6 +334,16 @@ func (c *conn) queueLocked(r *request, deliver func(reply)) uint32 {
 	return c.number
 }
 
+// forget frees the number of a subscription that has ended without a last frame.
+func (c *conn) forget(number uint32) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if waiting, found := c.pending[number]; found {
+		delete(c.pending, number)
+		<-c.slots[waiting.class]
+	}
+}
+
 // withdraw ends the wait of a request in the server, unless that is too old and refuses this.
 func (c *conn) withdraw(number uint32) {
 	c.mu.Lock()

@@ -2,6 +2,7 @@ package ringway
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -9,11 +10,15 @@ import (
 	"ringway/internal/wire"
 )
 
-// feed is a subscription of the protocol, on a connection of its own. It ends with that
-// connection, and the server then knows which consumer has gone.
+// feed is a subscription of the protocol. It ends with its connection, and the server then knows
+// which consumer has gone.
 type feed struct {
-	queue     *Queue
-	conn      *conn
+	queue *Queue
+	conn  *conn
+	// share is nil if the feed has the connection to itself.
+	share     *share
+	request   uint32
+	closing   sync.Once
 	queueID   uint64
 	confirmed chan struct{}
 	// arrived is signalled after each delivery, and at the end.
@@ -26,6 +31,8 @@ type feed struct {
 	inbox              []*Delivery
 	messages, capacity int
 	err                error
+	// isOver is true if the server has no subscription for the feed any more.
+	isOver bool
 }
 
 // feedSettings are the fields of a subscribe.
@@ -34,6 +41,7 @@ type feedSettings struct {
 	lease time.Duration
 	// credit is the first credit, and creditMax the highest later one.
 	credit, creditMax int
+	isPool            bool
 }
 
 // openFeed makes one attempt to subscribe.
@@ -44,31 +52,53 @@ func (q *Queue) openFeed(ctx context.Context, s feedSettings) (*feed, error) {
 				return nil, err
 			}
 		}
+		if s.isPool {
+			f, err := q.openSharedFeed(ctx, found.id, group, s)
+			if !errors.Is(err, errUnshared) && !refusedWith(err, ErrTooManyWaits) {
+				return f, err
+			}
+		}
 		conn, err := q.client.dialOwn(ctx, wire.PartitionOf(found.id), true)
 		if err != nil {
 			return nil, &lostError{cause: err}
 		}
-		f := &feed{
-			queue: q, conn: conn, queueID: found.id, capacity: s.creditMax,
-			confirmed: make(chan struct{}), arrived: make(chan struct{}, 1),
-		}
-		fields := wire.NewBody(found.id).U32(group).U32(uint32(s.credit)).U32(f.creditBytes()).
-			U32(0).U32(millis32(s.lease)).Zeros(12)
-		err = conn.send(ctx, &request{kind: wire.Subscribe, body: fields}, f.receive)
-		if err == nil {
-			select {
-			case <-f.confirmed:
-				err = f.refusal()
-			case <-ctx.Done():
-				err = ctx.Err()
-			}
-		}
-		if err != nil {
-			f.close()
-			return nil, err
-		}
-		return f, nil
+		return (&feed{queue: q, conn: conn, queueID: found.id}).subscribe(ctx, group, s)
 	})
+}
+
+func (q *Queue) openSharedFeed(
+	ctx context.Context, id uint64, group uint32, s feedSettings,
+) (*feed, error) {
+	share, err := q.client.joinShare(ctx, id)
+	if err != nil {
+		return nil, &lostError{cause: err}
+	}
+	return (&feed{queue: q, conn: share.conn, share: share, queueID: id}).subscribe(ctx, group, s)
+}
+
+// subscribe returns the feed, or closes it.
+func (f *feed) subscribe(ctx context.Context, group uint32, s feedSettings) (*feed, error) {
+	f.capacity, f.confirmed, f.arrived = s.creditMax, make(chan struct{}), make(chan struct{}, 1)
+	fields := wire.NewBody(f.queueID).U32(group).U32(uint32(s.credit)).U32(f.creditBytes()).
+		U32(0).U32(millis32(s.lease)).Zeros(12)
+	var err error
+	f.request, err = f.conn.enqueue(ctx, &request{kind: wire.Subscribe, body: fields}, f.receive)
+	if err != nil {
+		f.isOver = true
+	} else {
+		f.conn.flush()
+		select {
+		case <-f.confirmed:
+			err = f.refusal()
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+	}
+	if err != nil {
+		f.close()
+		return nil, err
+	}
+	return f, nil
 }
 
 func (f *feed) creditBytes() uint32 { return min(f.conn.greeting.WaitBytesMax, creditBytesMax) }
@@ -81,6 +111,7 @@ func (f *feed) receive(frame reply) {
 	if !isClosed(f.confirmed) {
 		defer close(f.confirmed)
 	}
+	f.isOver = f.isOver || frame.err != nil
 	switch {
 	case f.err != nil:
 	case frame.err != nil:
@@ -151,7 +182,17 @@ func (f *feed) setCredit(ctx context.Context, messages int) error {
 // unsubscribe closes the feed, and returns how many messages have returned to the queue.
 func (f *feed) unsubscribe(ctx context.Context) (uint64, error) {
 	defer f.close()
-	return parseNumber(f.conn.roundTrip(ctx, &request{kind: wire.Unsubscribe, body: f.fields()}))
+	return f.end(ctx)
+}
+
+func (f *feed) end(ctx context.Context) (uint64, error) {
+	r := &request{kind: wire.Unsubscribe, body: f.fields()}
+	returned, err := parseNumber(f.conn.roundTrip(ctx, r))
+	if err == nil {
+		f.conn.forget(f.request)
+		f.receive(reply{err: &lostError{cause: ErrClosed}})
+	}
+	return returned, err
 }
 
 func (f *feed) fields() wire.Body {
@@ -160,4 +201,10 @@ func (f *feed) fields() wire.Body {
 	return wire.NewBody(f.queueID).U64(f.id)
 }
 
-func (f *feed) close() { f.conn.close(ErrClosed) }
+func (f *feed) close() {
+	if f.share == nil {
+		f.conn.close(ErrClosed)
+	} else {
+		f.closing.Do(f.leave)
+	}
+}

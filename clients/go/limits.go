@@ -87,8 +87,10 @@ const (
 	gatherBytesMax    = 128 << 10
 	// Several batches in flight keep the disk and the network busy.
 	gatherSendersMax = 4
+	// Each subscription has one of the connection's slots for prompt requests.
+	sharedPoolsMax = 64
 	// While other goroutines keep adding requests, a write yields to them within these limits.
-	yieldBytesMax = 32 << 10
+	yieldBytesMax = 128 << 10
 	yieldTimeMax  = 2 * time.Millisecond
 	// Puts in flight to one queue with [FullHold]. Further ones would only wait behind them.
 	heldPutsMax = 32

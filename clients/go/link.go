@@ -28,6 +28,8 @@ type link struct {
 	hasFailed atomic.Bool
 	// pause belongs to the goroutine that has set isTrying.
 	pause time.Duration
+	// share needs the lock of the client.
+	share *share
 }
 
 func newView(number uint64, entry *conn) *view {
@@ -139,7 +141,7 @@ func (c *Client) dialFurther(
 	return conn, err
 }
 
-// dialOwn returns a connection for one subscription or for held puts, which has to be closed. It
+// dialOwn returns a connection for subscriptions or for held puts, which has to be closed. It
 // prefers the address of the shard's link, and with mayTry also one that has not answered yet.
 func (c *Client) dialOwn(ctx context.Context, partition uint64, mayTry bool) (*conn, error) {
 	v, err := c.currentView(ctx)

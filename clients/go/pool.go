@@ -164,7 +164,7 @@ func (p *pool) consume() error {
 // subscribe does not create a missing queue: the pool knows neither its options, nor whether it
 // was deleted on purpose.
 func (p *pool) subscribe(credit int) (*feed, error) {
-	settings := feedSettings{p.settings.group, poolLease, credit, len(p.workers) + heldMax}
+	settings := feedSettings{p.settings.group, poolLease, credit, len(p.workers) + heldMax, true}
 	f, err := p.queue.openFeed(p.taking, settings)
 	if err != nil {
 		return nil, err

@@ -38,7 +38,7 @@ func (q *Queue) Subscribe(
 		return nil, refusal(ErrInvalidOption, "only a take can have Wait or Acknowledged")
 	}
 	s := &Subscription{
-		queue: q, settings: feedSettings{settings.group, settings.lease, credit, credit},
+		queue: q, settings: feedSettings{settings.group, settings.lease, credit, credit, false},
 		leavesLong: settings.leavesLong, turn: make(chan struct{}, 1),
 	}
 	if _, err := s.attach(ctx); err != nil {

@@ -572,15 +572,26 @@ pub struct AnswerEffect {
 }
 
 impl AnswerEffect {
-    /// Returns the effect of this answer on its connection.
-    pub fn of(answer: &Answer) -> Self {
+    /// Returns the effect on its connection of an answer that this shard gives.
+    pub fn of(answer: &Answer, shard: usize) -> Self {
         let (ends_request, released) = match answer.asked {
             Asked::Take(take) => (true, promised_bytes(&take)),
             Asked::Put | Asked::Purge(_) | Asked::Event(..) => (true, 0),
             Asked::Push(_) | Asked::Demand(_) => (false, 0),
-            Asked::Subscription(promised) => (false, promised as usize),
+            Asked::Subscription(bytes) => (false, promised_to(answer.origin, shard, bytes)),
         };
         Self { ends_request, released }
+    }
+}
+
+/// Returns the bytes that a subscription on this shard needs of its connection's limit. The shard
+/// of a native connection stops its own pushes as soon as the peer is behind, so those need none.
+fn promised_to(origin: Origin, shard: usize, credit_bytes: u32) -> usize {
+    let is_here = usize::from(origin.shard) == shard && !is_operation(origin.peer);
+    if is_here && origin.identity.interface == Interface::Native {
+        0
+    } else {
+        credit_bytes as usize
     }
 }
 
@@ -595,8 +606,8 @@ fn kind_of(answer: &Answer) -> Kind {
     }
 }
 
-/// Creates, changes and ends subscriptions. The credit of a subscription in bytes counts against a
-/// limit of its connection, together with the replies to waiting takes.
+/// Creates, changes and ends subscriptions. Their credit in bytes can [count](promised_to) against
+/// a limit of the connection, together with the replies to waiting takes.
 impl Performer {
     fn subscribe(
         &mut self,
@@ -604,8 +615,8 @@ impl Performer {
         subscribe: &Subscribe,
         out: &mut Vec<u8>,
     ) -> Result<Performed, Rejection> {
-        let bytes = subscribe.credit_bytes();
-        if bytes as usize > asker.wait_bytes {
+        let bytes = promised_to(asker.origin, self.shard, subscribe.credit_bytes());
+        if bytes > asker.wait_bytes {
             return Err(TOO_MUCH);
         }
         let store = self.stores.of(subscribe.queue);
@@ -614,7 +625,7 @@ impl Performer {
             false => store.subscribe(subscribe, asker.origin, self.now)?,
         };
         reply::number(out, Kind::Subscribe, asker.ids(), subscription.0);
-        Ok(Performed::Promising(i64::from(bytes)))
+        Ok(Performed::Promising(bytes as i64))
     }
 
     fn credit(
@@ -625,7 +636,8 @@ impl Performer {
     ) -> Result<Performed, Rejection> {
         let Credit { queue, subscription, .. } = *credit;
         let before = self.stores.of(queue).credit_bytes(queue, subscription, asker.origin)?;
-        let more = i64::from(credit.credit_bytes()) - i64::from(before);
+        let promised = |bytes| promised_to(asker.origin, self.shard, bytes) as i64;
+        let more = promised(credit.credit_bytes()) - promised(before);
         if more > asker.wait_bytes as i64 {
             return Err(TOO_MUCH);
         }
@@ -642,10 +654,10 @@ impl Performer {
         subscription: SubscriptionId,
         out: &mut Vec<u8>,
     ) -> Result<Performed, Rejection> {
-        let (messages, promised) =
+        let (messages, bytes) =
             self.stores.of(queue).unsubscribe(queue, subscription, asker.origin, self.now)?;
         reply::number(out, Kind::Unsubscribe, asker.ids(), messages);
-        Ok(Performed::Promising(-i64::from(promised)))
+        Ok(Performed::Promising(-(promised_to(asker.origin, self.shard, bytes) as i64)))
     }
 }
 

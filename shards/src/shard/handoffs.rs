@@ -341,7 +341,8 @@ impl<W: World> Shard<W> {
             if here {
                 self.answer_here(asker, &answer);
             } else {
-                let AnswerEffect { ends_request, released } = AnswerEffect::of(&answer);
+                let AnswerEffect { ends_request, released } =
+                    AnswerEffect::of(&answer, self.config.shard);
                 // No bytes were reserved for the replies to held puts and purges.
                 let waits = match answer.asked {
                     Asked::Put | Asked::Purge(_) => false,
@@ -365,7 +366,7 @@ impl<W: World> Shard<W> {
         }
         if is_operation(asker.origin.peer) {
             let asker = Asker { may_pin: false, ..asker };
-            let pushed = !AnswerEffect::of(answer).ends_request;
+            let pushed = !AnswerEffect::of(answer, self.config.shard).ends_request;
             return self.operation_runner().answered(
                 asker.origin.peer,
                 pushed,
@@ -377,7 +378,7 @@ impl<W: World> Shard<W> {
             performer.give_back_answer(answer);
             return;
         };
-        let AnswerEffect { ends_request, released } = AnswerEffect::of(answer);
+        let AnswerEffect { ends_request, released } = AnswerEffect::of(answer, performer.shard);
         connection.waiting -= u32::from(ends_request);
         connection.promised -= released;
         connection.open_outbox(spare_outboxes);

@@ -120,7 +120,8 @@ impl Payloads {
         mut visit: impl FnMut(Payload<'a>),
     ) -> Result<Ended, Rejection> {
         // Most changes stay as they are, and are copied together with their neighbours.
-        let (mut reader, mut uncopied, mut ends) = (Reader::new(changes), changes, Ended::default());
+        let (mut reader, mut uncopied, mut ends) =
+            (Reader::new(changes), changes, Ended::default());
         while let rest @ [_, ..] = reader.peek() {
             Change::with_next(
                 &mut reader,
