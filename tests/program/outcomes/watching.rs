@@ -59,6 +59,18 @@ fn a_pool_that_reports_in_parts_is_counted_as_a_whole() {
 }
 
 #[test]
+fn a_drain_does_not_wait_for_the_reports_of_pools() {
+    let server = crate::command::Server::start(&["--shards", "1", "--drain", "1h"]);
+    let client = server.client();
+    let jobs = client.declare("jobs", None).expect("made");
+    client.report(jobs, BROKEN_POOL).expect("reported");
+    server.queue(&["alter", "ringway-workers", "--ttl", "1h"]).well();
+    client.report(jobs, BROKEN_POOL).expect("reported");
+    server.signal("TERM");
+    assert!(server.ended().0.success());
+}
+
+#[test]
 fn a_drain_does_not_report_internal_queues_as_lost() {
     let server = crate::command::Server::start(&["--shards", "1", "--drain", "100ms"]);
     server.queue(&["declare", "ringway-replies/x"]).well();

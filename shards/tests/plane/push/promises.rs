@@ -15,9 +15,35 @@ fn credit(queue: QueueId, subscription: SubscriptionId, bytes: u32) -> Request<'
     Request::Credit(Credit { queue, subscription, messages: 100, bytes })
 }
 
+/// The peers of the tests connect to shard 0.
+fn on_other_shards(test: impl Fn(&Plane, usize)) {
+    on_planes(|plane, shard| {
+        if shard > 0 {
+            test(plane, shard);
+        }
+    });
+}
+
+#[test]
+fn subscriptions_on_the_shard_of_their_connection_need_no_promise() {
+    let plane = Plane::start(PlaneConfig { shards: 2, ..PlaneConfig::default() });
+    let plane = plane.expect("this host can run it");
+    let (mut peer, mut other) = (Peer::connect(&plane), Peer::connect(&plane));
+    let [here, deleted, there] = [(0, "here"), (0, "deleted"), (1, "there")]
+        .map(|(shard, name)| peer.declare(shard, name, QueueOptions::default()));
+    peer.subscribe(of_bytes(there, 8 * MIB)).expect("all of it");
+    let (own, _) = peer.subscribe(of_bytes(here, MIB)).expect("it needs none");
+    peer.subscribe(of_bytes(deleted, 8 * MIB)).expect("it needs none");
+    assert_eq!(peer.ask(credit(here, own, 8 * MIB)).reply(), Reply::Done);
+    assert_eq!(peer.unsubscribe(here, own), 0);
+    other.ask(Request::Delete { queue: deleted });
+    assert_eq!(peer.receive(PATIENCE).expect("a last word").code(), Code::NoSuchQueue);
+    assert_eq!(peer.subscribe(of_bytes(there, 2)), Err(Code::TooManyWaits), "none was freed");
+}
+
 #[test]
 fn a_connection_is_promised_eight_mib_and_no_more() {
-    on_planes(|plane, shard| {
+    on_other_shards(|plane, shard| {
         let mut peer = Peer::connect(plane);
         let queue = peer.declare(shard, "promised", QueueOptions::default());
         let (first, _) = peer.subscribe(of_bytes(queue, 6 * MIB)).expect("within it");
@@ -36,7 +62,7 @@ fn a_connection_is_promised_eight_mib_and_no_more() {
 
 #[test]
 fn subscriptions_that_the_server_ends_free_what_they_promised() {
-    on_planes(|plane, shard| {
+    on_other_shards(|plane, shard| {
         let (mut peer, mut other) = (Peer::connect(plane), Peer::connect(plane));
         for _ in 0..3 {
             let queue = other.declare(shard, "freed", QueueOptions::default());
@@ -50,7 +76,7 @@ fn subscriptions_that_the_server_ends_free_what_they_promised() {
 
 #[test]
 fn refused_subscriptions_promise_nothing() {
-    on_planes(|plane, shard| {
+    on_other_shards(|plane, shard| {
         let mut peer = Peer::connect(plane);
         let queue = peer.declare(shard, "refused", QueueOptions::default());
         let gone = QueueId::new(77, shard as u8, 99);
