@@ -50,6 +50,8 @@ type foundQueue struct {
 	// view and at say when that was.
 	view uint64
 	at   time.Time
+	// dataset is that of the view: see [wire.Greeting.Dataset].
+	dataset uint64
 	// firstView is the first view in which the queue had this id.
 	firstView uint64
 	// producers has one for each part if the queue has deduplication.
@@ -192,7 +194,8 @@ func (q *Queue) describe(ctx context.Context, id uint64) (*foundQueue, error) {
 	if err != nil {
 		return nil, err
 	}
-	found := &foundQueue{id: id, view: q.client.viewNumber(), at: time.Now(), groups: &sync.Map{}}
+	found := &foundQueue{id: id, at: time.Now(), groups: &sync.Map{}}
+	found.view, found.dataset = q.client.latestView()
 	if found.Description, err = wire.ParseDescription(body); err != nil {
 		return nil, err
 	}
@@ -215,10 +218,11 @@ func (q *Queue) describe(ctx context.Context, id uint64) (*foundQueue, error) {
 	return found, nil
 }
 
-func (c *Client) viewNumber() uint64 {
+// latestView returns the number and the dataset of the latest view. There has to be one.
+func (c *Client) latestView() (number, dataset uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.views
+	return c.views, c.known.Dataset()
 }
 
 // refresh lets a busy producer notice changed options, without delaying its puts.

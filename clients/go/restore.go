@@ -73,13 +73,23 @@ func (q *Queue) reopen(ctx context.Context, gone *foundQueue, needed bool) (uint
 	return q.restore(ctx, id, saved)
 }
 
-// hasRestartedSince returns true if the queues of the server are younger than a description, and
-// false if that queue was deleted instead.
+// hasRestartedSince returns true if a description comes from another server, or from before a
+// restart that has lost the queues. It returns false if that queue was deleted instead.
 func (c *Client) hasRestartedSince(ctx context.Context, found *foundQueue) (bool, error) {
-	const uptimeColumn, dataAgeColumn = 25, 30
-	if found.view == c.viewNumber() {
+	view, dataset := c.latestView()
+	if found.view == view {
 		return false, nil
 	}
+	if found.dataset != 0 && dataset != 0 {
+		return found.dataset != dataset, nil
+	}
+	return c.isYoungerThan(ctx, found)
+}
+
+// isYoungerThan compares the age of the server's queues with that of a description. A server before
+// version 6 gives no better sign of a restart.
+func (c *Client) isYoungerThan(ctx context.Context, found *foundQueue) (bool, error) {
+	const uptimeColumn, dataAgeColumn = 25, 30
 	// The answer is uncertain by the time of its round trip, so a close case is asked again.
 	for range uptimeRequestsMax {
 		least := time.Since(found.at)

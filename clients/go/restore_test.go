@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -190,9 +191,33 @@ func TestADeletedQueueStaysDeleted(t *testing.T) {
 	must(worked.Call(ctx, nil))(t)
 }
 
+func TestQueuesAreRestoredOnAServerThatWasStartedEarlier(t *testing.T) {
+	ctx := begin(t)
+	var backend atomic.Value
+	standby, first := serve(t), serve(t)
+	backend.Store(first.Address)
+	proxy := startProxy(t, first.Host, func() string { return backend.Load().(string) })
+	q := must(connect(t, proxy).Declare(ctx, "jobs", ringway.QueueDedup(time.Hour)))(t)
+	backend.Store(standby.Address)
+	first.Stop(syscall.SIGKILL)
+	put(ctx, t, q, "")
+	equal(t, stats(ctx, t, connect(t, standby.Address).Queue("jobs")).Puts, 1)
+}
+
+func TestADeletedQueueStaysDeletedAfterARestartWithItsData(t *testing.T) {
+	ctx := begin(t)
+	server := serve(t, withData...)
+	q := must(connect(t, server.Address).Declare(ctx, "jobs"))(t)
+	must(connect(t, server.Address).Queue("jobs").Delete(ctx))(t)
+	server.Stop(syscall.SIGKILL)
+	check(t, server.Start())
+	is(t, errorOf(q.Stats(ctx)), ringway.ErrNoSuchQueue)
+}
+
 func TestAUserWithoutTheUptimeDoesNotRestoreADeletedQueue(t *testing.T) {
 	ctx := begin(t)
 	var network network
+	network.older.Store(true) // a later server identifies itself
 	folder := t.TempDir()
 	users := filepath.Join(folder, "users.toml")
 	token := ringway.WithToken(command(t, folder,

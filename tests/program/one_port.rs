@@ -1,7 +1,8 @@
 //! Clients reach each shard through the main port, and only the shards of the right server.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::thread;
 use std::time::Duration;
 
 use ringway_client::{Client, Options, Pipeline, Request};
@@ -62,6 +63,42 @@ fn a_shortcut_to_another_server_is_not_used() {
     let _second = start();
     let error = Pipeline::connect_to_shard(found.server(), 3, &Options::default()).unwrap_err();
     assert!(error.to_string().contains("another server"), "{error}");
+}
+
+#[test]
+fn queues_are_restored_on_a_server_that_was_started_earlier() {
+    let flags = ["--shards=2", "--spin=0s"];
+    let standby = Server::start(&flags);
+    let first = Server::start(&[&flags[..], &["--listen", &free_address()]].concat());
+    let client = Client::connect(&proxy_to(&first.address, &standby.address), &Options::default());
+    let client = client.expect("it greets");
+    let queue = client.declare("jobs", None).expect("declared");
+    drop(first);
+    client.describe(queue).expect("it is restored");
+    standby.client().open("jobs").expect("it is there");
+}
+
+/// Returns an address that leads to the first server while that listens, and then to the standby.
+fn proxy_to(first: &str, standby: &str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    let (first, standby) = (first.to_owned(), standby.to_owned());
+    let carry = |from: &TcpStream, to: &TcpStream| {
+        let [mut from, mut to] = [from, to].map(|it| it.try_clone().expect("a descriptor"));
+        thread::spawn(move || {
+            let _ = io::copy(&mut from, &mut to);
+            let _ = to.shutdown(Shutdown::Both);
+        });
+    };
+    thread::spawn(move || {
+        for near in listener.incoming().flatten() {
+            if let Ok(far) = TcpStream::connect(&first).or_else(|_| TcpStream::connect(&standby)) {
+                carry(&near, &far);
+                carry(&far, &near);
+            }
+        }
+    });
+    address
 }
 
 #[test]

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"hash/fnv"
 	"slices"
 	"strings"
@@ -39,8 +40,10 @@ type Greeting struct {
 	Cluster   uint64
 	CreatedMS uint64
 	Hosts     []string
-	// Server and ShardHosts are zero before version 6.
+	// Server, DataMS and ShardHosts are zero before version 6.
 	Server Server
+	// DataMS is the time at which the data directory was created, or 0 without one.
+	DataMS uint64
 	// ShardHosts has the address of each shard's host, or an empty text.
 	ShardHosts []string
 }
@@ -75,7 +78,7 @@ func ParseGreeting(body []byte) (*Greeting, error) {
 		g.Hosts = append(g.Hosts, r.Text())
 	}
 	if g.HasIdentity() {
-		r.U64() // the time of the data directory
+		g.DataMS = r.U64()
 		g.Server = Server{Host: r.U64(), Via: r.U64(), Start: r.U64()}
 		r.Text() // the version of the program
 		for range g.Shards {
@@ -97,6 +100,10 @@ func ParseGreeting(body []byte) (*Greeting, error) {
 
 // HasIdentity returns true if the server identifies itself, and has one port for all shards.
 func (g *Greeting) HasIdentity() bool { return g.Version >= 6 }
+
+// Dataset identifies the queues of the server. It stays the same through a restart or a failover
+// that keeps them. It is 0 before version 6.
+func (g *Greeting) Dataset() uint64 { return cmp.Or(g.DataMS, g.Server.Start) }
 
 // IsPassedOn returns true if the server says that a follower passes the connection on.
 func (g *Greeting) IsPassedOn() bool { return g.Server.Via != g.Server.Host }

@@ -100,6 +100,12 @@ class Engine:
         """Whether the server has named the hosts of a cluster."""
         return bool(self._abilities.hosts)
 
+    @property
+    def dataset(self) -> int | None:
+        """Identifies the queues of the server that has greeted last, unless that is too old."""
+        greeting = self._router.greeting
+        return greeting.dataset if greeting else None
+
     def deadline(self, timeout: Timeout) -> Deadline:
         """The deadline of a new call. A call in progress keeps its own."""
         if isinstance(timeout, Deadline):

@@ -40,6 +40,8 @@ pub(crate) struct Hosts(Mutex<Known>);
 pub(crate) struct Known {
     /// The cluster that last answered at the address that the program gave.
     pub cluster: Option<ClusterId>,
+    /// The [`Server::dataset`] of that answer.
+    pub dataset: Option<u64>,
     /// The hosts that the program gave, if these are several, and those that the cluster has named.
     pub given: Vec<String>,
     pub named: Vec<String>,

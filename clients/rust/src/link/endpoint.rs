@@ -116,6 +116,7 @@ impl<L: Link> Endpoint<L> {
         self.state.hosts.known().named.clone_from(&server.hosts);
         if self.way.is_none() {
             server.cluster.inspect(|it| self.state.hosts.known().cluster = Some(*it));
+            self.state.hosts.known().dataset = server.dataset();
             election::learn_hosts(&self.address, &self.options, &self.state);
         }
         Ok(link)

@@ -62,16 +62,19 @@ pub(super) struct RememberedGroup {
     pub is_restored: bool,
 }
 
-/// A time by two clocks: the monotonic one stops while the host sleeps, the wall clock can be set.
+/// When an id was learned, by two clocks: the monotonic one stops while the host sleeps, and the
+/// wall clock can be set.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     pub at: Instant,
     wall: SystemTime,
+    /// Identifies the queues of the server that the client used then, unless that is too old.
+    pub dataset: Option<u64>,
 }
 
 impl Moment {
-    fn now() -> Self {
-        Self { at: Instant::now(), wall: SystemTime::now() }
+    pub fn now(dataset: Option<u64>) -> Self {
+        Self { at: Instant::now(), wall: SystemTime::now(), dataset }
     }
 
     pub fn elapsed(self) -> Duration {
@@ -123,19 +126,24 @@ impl Directory {
     }
 
     /// Stores a queue that was opened, or declared with these options.
-    pub fn learn(&self, name: &str, id: QueueId, declared: Option<Option<QueueOptions>>) {
+    pub(super) fn learn(
+        &self,
+        name: &str,
+        id: QueueId,
+        declared: Option<Option<QueueOptions>>,
+        learned: Moment,
+    ) {
         let mut known = self.known();
         if let Some(place) = known.names.get(name).copied() {
             let queue = &mut known.queues[place];
             if queue.id() == id {
-                queue.learned = Moment::now();
+                queue.learned = learned;
                 queue.declared = declared.or(queue.declared);
                 return;
             }
             // The queue was deleted and created again. The old id must not refer to the new queue.
             known.forget(place);
         }
-        let learned = Moment::now();
         let (name, ids, (groups, patterns)) = (name.to_owned(), vec![id], Default::default());
         known.add(Remembered { name, ids, learned, declared, groups, patterns, controls: None });
     }
@@ -156,11 +164,17 @@ impl Directory {
     }
 
     /// Stores the new ids of a queue and its groups after a restart.
-    pub(super) fn replace(&self, queue: QueueId, id: QueueId, groups: Vec<RememberedGroup>) {
+    pub(super) fn replace(
+        &self,
+        queue: QueueId,
+        id: QueueId,
+        groups: Vec<RememberedGroup>,
+        learned: Moment,
+    ) {
         let mut known = self.known();
         let Some(place) = known.ids.get(&queue).copied() else { return };
         let replaced = &mut known.queues[place];
-        (replaced.learned, replaced.groups) = (Moment::now(), groups);
+        (replaced.learned, replaced.groups) = (learned, groups);
         // Several callers may restore one queue at the same time.
         if replaced.id() != id {
             replaced.ids.push(id);
@@ -330,8 +344,8 @@ mod tests {
     #[test]
     fn every_id_that_a_queue_had_leads_to_the_last_one() {
         let directory = Directory::default();
-        directory.learn("orders", id(1), None);
-        directory.learn("invoices", id(2), Some(None));
+        directory.learn("orders", id(1), None, Moment::now(None));
+        directory.learn("invoices", id(2), Some(None), Moment::now(None));
         let (first, second) = (GroupId::new(1, 1), GroupId::new(2, 2));
         let learn = |name, number| {
             let group = (number, GroupFlags::default());
@@ -342,7 +356,7 @@ mod tests {
             let mut groups = directory.get(id(old)).expect("it is known").groups;
             // The restarted server numbers the groups in another order.
             (groups[0].id, groups[1].id) = (second, first);
-            directory.replace(id(old), id(new), groups);
+            directory.replace(id(old), id(new), groups, Moment::now(None));
         }
         assert_eq!([1, 3, 4, 2, 9].map(|old| directory.current(id(old))), [4, 4, 4, 2, 9].map(id));
         let group = |number| directory.current_group(id(1), number);
@@ -364,7 +378,7 @@ mod tests {
     fn an_alter_without_a_level_keeps_the_declared_one() {
         let directory = Directory::default();
         let options = |level, lease_ms| QueueOptions { level, lease_ms, ..Default::default() };
-        directory.learn("orders", id(1), Some(Some(options(Level::Written, 5))));
+        directory.learn("orders", id(1), Some(Some(options(Level::Written, 5))), Moment::now(None));
         directory.altered(id(1), options(Level::Memory, 7));
         let declared = || directory.get(id(1)).expect("it is known").declared;
         assert_eq!(declared(), Some(Some(options(Level::Written, 7))));
@@ -375,8 +389,8 @@ mod tests {
     #[test]
     fn a_queue_that_was_created_again_does_not_inherit_old_ids() {
         let directory = Directory::default();
-        directory.learn("orders", id(1), Some(None));
-        directory.learn("orders", id(2), None);
+        directory.learn("orders", id(1), Some(None), Moment::now(None));
+        directory.learn("orders", id(2), None, Moment::now(None));
         directory.has_moved.store(true, Ordering::Relaxed);
         assert_eq!(directory.current(id(1)), id(1));
         assert!(directory.get(id(1)).is_none());
@@ -386,7 +400,9 @@ mod tests {
     fn the_oldest_queue_is_forgotten_when_there_are_too_many() {
         let directory = Directory::default();
         let last = REMEMBERED_MAX as u32 + 10;
-        (1..=last).for_each(|number| directory.learn(&number.to_string(), id(number), None));
+        for number in 1..=last {
+            directory.learn(&number.to_string(), id(number), None, Moment::now(None));
+        }
         let mut known = directory.known();
         assert_eq!(known.queues.len(), REMEMBERED_MAX);
         assert_eq!((known.names.len(), known.ids.len()), (REMEMBERED_MAX, REMEMBERED_MAX));

@@ -5,8 +5,8 @@
 //! its groups and bindings, and repeats the request with the new id. This is safe, since a refused
 //! request had no effect.
 //!
-//! A deleted queue is not restored: the server must have lost its queues after the client stored
-//! the id. A server with a data directory keeps them, and all ids stay valid.
+//! A deleted queue is not restored: the id must come from another server, or from before a restart
+//! that has lost the queues. A server with a data directory keeps them, and all ids stay valid.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -154,11 +154,15 @@ impl<L: Link> Hub<L> {
         {
             self.set_up_again(known, id, deadline).await?;
         }
-        self.directory.learn(name, id, declared);
+        self.directory.learn(name, id, declared, self.moment());
         if declared.flatten().is_some_and(|options| options.spread > 1) {
             self.learn_parts(id).await;
         }
         Ok(())
+    }
+
+    fn moment(&self) -> Moment {
+        Moment::now(self.state.hosts.known().dataset)
     }
 
     /// Creates the groups and bindings of a queue on a restarted server, and maps its earlier ids
@@ -179,7 +183,7 @@ impl<L: Link> Hub<L> {
             let bind = Request::Bind(Binding { queue: id, pattern });
             self.call_within(deadline, &bind, read!(Reply::Bound { .. } => ())).await?;
         }
-        self.directory.replace(before, id, groups);
+        self.directory.replace(before, id, groups, self.moment());
         Ok(())
     }
 
@@ -255,7 +259,7 @@ impl<L: Link> Hub<L> {
         Ok(None)
     }
 
-    /// Whether the server was started without its queues after the client stored an id.
+    /// Whether the server lacks the queues that were there when the client stored an id.
     async fn has_lost_queues(
         &self,
         queue: QueueId,
@@ -266,8 +270,11 @@ impl<L: Link> Hub<L> {
         if link.shared().since <= learned.at {
             return Ok(false);
         }
-        // Read before the request, so that the round trip does not count. A server that does not
-        // report its uptime counts as new.
+        if let Some((before, now)) = learned.dataset.zip(link.shared().server.dataset()) {
+            return Ok(before != now);
+        }
+        // An older server shows only its age, and counts as new without that. The time is read
+        // before the request, so that the round trip does not count.
         let elapsed = learned.elapsed();
         let stat = Request::Stat { queue: None };
         let read = |reply: Reply<'_>| figures(&SHARD_COLUMNS, reply);

@@ -61,6 +61,12 @@ impl Server {
         self.queues() == other.queues()
     }
 
+    /// Identifies its queues. The number stays the same through a restart or a failover that keeps
+    /// them. `None` before version 6 of the protocol.
+    pub(crate) fn dataset(&self) -> Option<u64> {
+        self.id.as_ref().map(|id| if id.data_ms == 0 { id.start } else { id.data_ms })
+    }
+
     /// Returns true if both connections arrive at one host, and end at one start of one host.
     pub(crate) fn has_same_path(&self, other: &Self) -> bool {
         let path = |it: &Self| it.id.as_ref().map(|id| (id.via, id.host, id.start));

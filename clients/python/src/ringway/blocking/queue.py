@@ -108,6 +108,7 @@ class Queue(Source, Scheduled):
         self._client = client
         self._declare = declare
         self._was_found = False
+        self._dataset: int | None = None
         self._options = options
         self._controls: dict[str, Any] = {}
         self._place: _Place | None = None
@@ -409,6 +410,7 @@ class Queue(Source, Scheduled):
         request = replace(request, partition=self._carrier.engine.partition_of(self.name))
         if patch and (defined := self._carrier.call(request)):
             self._place, self._was_found = _Place(defined["queue"], losses), True
+            self._dataset = self._carrier.engine.dataset
             self._remember(patch, defined["options"])
             return
         # Without options, or for a server that knows no patches.
@@ -498,12 +500,12 @@ class Queue(Source, Scheduled):
                 # After a restart another program has declared it with other options.
                 request = requests.open_queue(self.name, partition)
                 number = self._carrier.call(request, deadline)
-            place = _Place(number, losses)
+            place, dataset = _Place(number, losses), self._carrier.engine.dataset
             for restore in list(self._restored.values()):
                 # The group exists with other flags, or only another user may set the controls.
                 with suppress(Conflict, Forbidden):
                     self._carrier.call(restore(place.id), deadline)
-            self._place, self._was_found = place, True
+            self._place, self._was_found, self._dataset = place, True, dataset
         return self._place
 
     def known_id(self) -> int | None:
@@ -594,8 +596,10 @@ class Queue(Source, Scheduled):
         return self.find(deadline)
 
     def _has_lost_queues(self, place: _Place, deadline: Deadline) -> bool:
-        """Whether the server was started without its queues after the queue was found, so that its
-        old id is invalid."""
+        """Whether the queue was found on another server, or before a restart that has lost it."""
+        if self._dataset and (dataset := self._carrier.engine.dataset):
+            return dataset != self._dataset
+        # An older server shows only its age.
         figures = (self._carrier.call(requests.stat(), deadline))[0]
         # The queues are as old as the data directory, if there is one.
         age_ms = max(figures.get("uptime_ms", 0), figures.get("data_age_ms", 0))

@@ -67,6 +67,9 @@ class Greeting:
     """None before version 6."""
     shard_hosts: tuple[str, ...] = ()
     """The address of each shard's host; empty texts for a single server."""
+    dataset: int | None = None
+    """Identifies the queues of the server. It stays the same through a restart or a failover that
+    keeps them. None before version 6."""
 
     @property
     def layout(self) -> tuple[tuple[str, ...], tuple[int, ...]]:
@@ -108,14 +111,15 @@ def read_greeting(fields: Fields) -> Greeting:
         raise ProtocolBroken("the greeting has no valid list of partitions")
     cluster = Cluster(*fields.take("QQ")) if version > 2 else None
     hosts = _texts(fields, fields.number("B") if version > 4 else 0)
-    identity = None
+    identity = dataset = None
     shard_hosts: tuple[str, ...] = ()
     if version > 5:
-        identity = Identity(*fields.take("8xQQQ"))
+        data_ms, identity = fields.number("Q"), Identity(*fields.take("QQQ"))
+        dataset = data_ms or identity.start
         shard_hosts = _texts(fields, 1 + shards)[1:]  # after the version of the program
         if shard >= shards:
             raise ProtocolBroken("the greeting comes from a shard that it does not list")
-    heartbeat, server = heartbeat_ms / 1000, (cluster, hosts, identity, shard_hosts)
+    heartbeat, server = heartbeat_ms / 1000, (cluster, hosts, identity, shard_hosts, dataset)
     return Greeting(version, shard, *limits, heartbeat, addresses, partitions, *server)
 
 
