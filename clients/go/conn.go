@@ -103,7 +103,7 @@ type conn struct {
 }
 
 // dial connects, and asks for a shard or [anyShard]. The caller has to run or close the connection.
-func dial(ctx context.Context, config *config, address string, shard int) (*conn, error) {
+func dial(ctx context.Context, config *config, address string, to target) (*conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, config.connectTimeout)
 	defer cancel()
 	settings, err := config.tlsFor(address)
@@ -121,7 +121,7 @@ func dial(ctx context.Context, config *config, address string, shard int) (*conn
 	}
 	c.input = bufio.NewReaderSize(c, inputBytes)
 	stop := context.AfterFunc(ctx, func() { socket.Close() })
-	err = c.greet(config.token, shard)
+	err = c.greet(config.token, to)
 	if !stop() {
 		err = errors.New("it has not answered in time")
 	}
@@ -139,10 +139,12 @@ func dial(ctx context.Context, config *config, address string, shard int) (*conn
 	return c, nil
 }
 
-func (c *conn) greet(token string, shard int) error {
-	body := wire.GreetingBody(token)
-	frame := wire.Header{Length: uint32(len(body)), Kind: wire.Greet, Stream: uint32(shard + 1)}.
-		Append(nil)
+func (c *conn) greet(token string, to target) error {
+	body, stream := wire.GreetingBody(token), uint32(to.shard+1)
+	if to.isOptional {
+		stream |= wire.Optional
+	}
+	frame := wire.Header{Length: uint32(len(body)), Kind: wire.Greet, Stream: stream}.Append(nil)
 	if _, err := c.stream.Write(append(frame, body...)); err != nil {
 		return err
 	}

@@ -11,8 +11,15 @@ import (
 	"ringway/internal/wire"
 )
 
+// target is the shard that a greeting asks for.
+type target struct {
+	shard int
+	// isOptional lets the server keep its room for connections that programs cannot do without.
+	isOptional bool
+}
+
 // anyShard lets the server choose the shard of a connection.
-const anyShard = -1
+var anyShard = target{shard: -1}
 
 var errOtherServer = errors.New("another server answers there")
 
@@ -79,11 +86,11 @@ func (c *Client) improveLink(v *view, shard int) {
 		if before := link.conn.Load(); before != nil && before.address == address {
 			continue
 		}
-		conn, err := c.dialShard(c.ctx, v, address, shard)
+		conn, err := c.dialShard(c.ctx, v, address, target{shard, true})
 		if err != nil {
 			c.config.logger.Debug("ringway: a shard is not reached directly",
 				"shard", shard, "error", err)
-			if address != v.entry.address {
+			if address != v.entry.address && !errors.Is(err, ErrTooManyConnections) {
 				link.hasFailed.Store(true)
 			}
 		} else if c.adoptLink(v, link, conn); link.isDirect.Load() {
@@ -114,13 +121,13 @@ func (c *Client) adoptLink(v *view, link *link, conn *conn) {
 }
 
 // dialShard returns a connection to this shard of the view's server, and to no other one.
-func (c *Client) dialShard(ctx context.Context, v *view, address string, shard int) (*conn, error) {
+func (c *Client) dialShard(ctx context.Context, v *view, address string, to target) (*conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, shardTimeout)
 	defer cancel()
-	conn, err := c.dialFurther(ctx, v.entry.greeting, address, shard)
-	if err == nil && conn.greeting.Shard != shard {
+	conn, err := c.dialFurther(ctx, v.entry.greeting, address, to)
+	if err == nil && conn.greeting.Shard != to.shard {
 		conn.close(errReplaced)
-		return nil, fmt.Errorf("%s has not led to shard %d", address, shard)
+		return nil, fmt.Errorf("%s has not led to shard %d", address, to.shard)
 	}
 	return conn, err
 }
@@ -128,12 +135,12 @@ func (c *Client) dialShard(ctx context.Context, v *view, address string, shard i
 // dialFurther returns a connection to the server that has sent the first greeting. An address can
 // lead elsewhere, for example from the near end of a tunnel.
 func (c *Client) dialFurther(
-	ctx context.Context, first *wire.Greeting, address string, shard int,
+	ctx context.Context, first *wire.Greeting, address string, to target,
 ) (*conn, error) {
 	if !first.HasIdentity() {
-		shard = anyShard
+		to = anyShard
 	}
-	conn, err := dial(ctx, c.config, address, shard)
+	conn, err := dial(ctx, c.config, address, to)
 	if err == nil && !first.Trusts(conn.greeting) {
 		conn.close(errReplaced)
 		return nil, fmt.Errorf("greeting %s: %w", address, errOtherServer)
@@ -157,12 +164,12 @@ func (c *Client) dialOwn(ctx context.Context, partition uint64, mayTry bool) (*c
 	var attempts []dialing
 	if shortcut != v.entry.address {
 		attempts = append(attempts, dialing{func(ctx context.Context) (*conn, error) {
-			return c.dialShard(ctx, v, shortcut, shard)
+			return c.dialShard(ctx, v, shortcut, target{shard: shard})
 		}, shortcutHeadStart, true})
 	}
 	own, err := c.dialFirst(ctx, append(attempts, repeatedIn(g,
 		func(ctx context.Context) (*conn, error) {
-			return c.dialFurther(ctx, g, v.entry.address, shard)
+			return c.dialFurther(ctx, g, v.entry.address, target{shard: shard})
 		})...))
 	if err != nil {
 		if ctx.Err() == nil && !errors.Is(err, ErrTooManyConnections) {

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -127,6 +129,24 @@ func TestOnePortReachesEachShard(t *testing.T) {
 		_, follower := leaderAndFollower(ctx, t, startCluster(t, 3, onePort...))
 		awaitNoHandoffs(ctx, t, connect(t, follower.Address, only(follower.Address, "")))
 	})
+}
+
+func TestShortcutsLeaveHalfOfAUsersConnections(t *testing.T) {
+	ctx := begin(t)
+	folder, log := t.TempDir(), &lockedText{}
+	users := filepath.Join(folder, "users.toml")
+	token := ringway.WithToken(command(t, folder,
+		"token", "create", "shop", "--users", users, "--administer", "*", "--connections", "4"))
+	server := serve(t, append([]string{"--users", users}, onePort...)...)
+	debug := slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})
+	client := connect(t, server.Address, token, ringway.WithLogger(slog.New(debug)))
+	onEachPartition(ctx, t, client)
+	until(ctx, t, "a shortcut is refused", func() bool {
+		return !client.IsDirect() && strings.Contains(log.String(), "half of the allowed")
+	})
+	for range 2 {
+		check(t, connect(t, server.Address, token).Ping(ctx))
+	}
 }
 
 func leaderAndFollower(

@@ -63,7 +63,8 @@ func (c *Client) spareOf(full *conn) *spare {
 }
 
 func (c *Client) dialSpare(full *conn, state *watched, s *spare) {
-	conn, err := c.dialFurther(c.ctx, full.greeting, full.address, full.greeting.Shard)
+	to := target{shard: full.greeting.Shard}
+	conn, err := c.dialFurther(c.ctx, full.greeting, full.address, to)
 	c.mu.Lock()
 	if err == nil && c.adoptLocked(conn, state.view) {
 		s.conn = conn

@@ -204,7 +204,7 @@ impl<W: World> Shard<W> {
             executor.handle(),
         );
         let mut performer = Performer::new(config.shard, stores, stats, config.auto_declare);
-        performer.gate = gate;
+        (performer.gate, performer.connections_max) = (gate, config.connections_max);
         performer.traces = Traces::of(&config).map(Box::new);
         let mut shard = Self {
             world,

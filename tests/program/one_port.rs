@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringway_client::{Client, Options, Pipeline, Request};
 use ringway_protocol::greeting::{Greet, Welcome, stream_for};
 
-use crate::command::{Server, free_address};
+use crate::command::{Server, free_address, run};
 use crate::waiting::until;
 
 /// Waits until a round of puts to many queues passes no request between shards.
@@ -29,6 +29,27 @@ pub fn becomes_direct(client: &Client) {
 fn a_client_reaches_twelve_shards_without_their_ports() {
     let server = Server::start(&["--shards=12", "--shard-ports=none", "--spin=0s"]);
     becomes_direct(&server.client());
+}
+
+#[test]
+fn shortcuts_leave_half_of_the_connections_to_other_programs() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let users = folder.path().join("users.toml").display().to_string();
+    let create =
+        ["token", "create", "shop", "--administer=*", "--connections=6", "--users", &users];
+    let token = run(&create).well().trim().to_owned();
+    let options = Options { token, ..Options::default() };
+    for (limit, flags) in [(6, ["--users", &users]), (8, ["--connections-max", "8"])] {
+        let server = Server::start(&[&["--shards=8", "--spin=0s"], &flags[..]].concat());
+        let client = Client::connect(&server.address, &options).expect("it greets");
+        (0..64).for_each(|it| _ = client.declare(&format!("q{it}"), None).expect("declared"));
+        // A refused shortcut counts for the server until it is closed.
+        let mut others = Vec::new();
+        until("the other half is free", || {
+            others.extend(Pipeline::connect(&server.address, &options));
+            others.len() == limit / 2
+        });
+    }
 }
 
 #[test]

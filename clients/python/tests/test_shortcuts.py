@@ -94,6 +94,20 @@ def test_one_port_reaches_all_shards(tmp_path: Path, is_encrypted: bool, has_pro
 
 
 @pytest.mark.usefixtures("direct")
+def test_shortcuts_leave_half_of_a_users_connections(tmp_path: Path) -> None:
+    users = f"--users={tmp_path / 'users.toml'}"
+    create = [PROGRAM, "token", "create", "shop", "--administer=*", "--connections=4", users]
+    token = subprocess.run(create, check=True, capture_output=True, text=True).stdout.strip()
+    with serving(tmp_path, users, "--spin=0s", shards=4) as address, ExitStack() as stack:
+        first, *others = (stack.enter_context(ringway.connect(address, token=token)) for _ in "abc")
+        first.ping()
+        names = [first.declare(name_on(first, shard, "jobs")).name for shard in range(4)]
+        assert sum(is_direct(first, it) for it in names) == 2
+        for other in others:
+            other.ping()
+
+
+@pytest.mark.usefixtures("direct")
 def test_the_ports_of_the_shards_are_not_used(address: str, name: str) -> None:
     """Beyond a tunnel they belong to another server."""
     with closing(Proxy(address)) as tunnel, ringway.connect(tunnel.address) as client:

@@ -76,6 +76,7 @@ impl Pipeline {
             return Err(Error::Unusable(format!("the server has no shard {shard}")));
         }
         let mut way = server.way_to(shard);
+        way.is_optional = false;
         if server.id.is_some() && !way.addresses.contains(&server.address) {
             way.addresses.push(server.address.clone());
         }

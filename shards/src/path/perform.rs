@@ -96,6 +96,8 @@ pub struct Performer {
     pub started_ms: u64,
     /// When the data directory was created, in milliseconds of the same clock; `None` without one.
     pub data_created_ms: Option<u64>,
+    /// This shard's share of the host's limit on connections.
+    pub(crate) connections_max: usize,
     /// Whether to create a queue when a client opens it and it does not exist.
     pub auto_declare: bool,
     /// See [`Gateway::lifts_limits`](crate::gateway::Gateway::lifts_limits).
@@ -208,6 +210,7 @@ impl Performer {
             now: Now::default(),
             started_ms: 0,
             data_created_ms: None,
+            connections_max: usize::MAX,
             auto_declare,
             lifts_limits: true,
             draining: false,

@@ -12,6 +12,7 @@ use ringway_protocol::{Code, Frame, Kind, Permission, QueueId, Rejection};
 
 use super::failures::Failures;
 use super::replies::folder_of;
+use super::table::{Account, NO_ROOM_FOR_OPTIONAL};
 use super::{Audit, Event, Happened, Seat, Table, TokenHash, hash, is_same};
 use crate::limits::LONG_TOKEN_BYTES;
 use crate::origin::UserId;
@@ -131,14 +132,29 @@ impl Gate {
 
     /// Authenticates a client. The connection counts for the user until the seat is dropped.
     pub fn log_in(&self, shown: Credentials<'_>) -> Result<(UserId, Option<Seat>), Rejection> {
+        self.admit(shown, false)
+    }
+
+    /// Like [`Gate::log_in`], for a connection that may be optional.
+    pub(crate) fn admit(
+        &self,
+        shown: Credentials<'_>,
+        is_optional: bool,
+    ) -> Result<(UserId, Option<Seat>), Rejection> {
         if self.is_open() {
             return Ok((UserId::CLIENT, None));
         }
         let found = self.identify(shown);
         let user = found.unwrap_or(UserId::UNKNOWN);
-        let seated = found.and_then(|user| Ok((user, self.seat(user)?)));
-        let refusal = seated.as_ref().err().copied();
-        self.record(refusal.map_or(Happened::Login, Happened::LoginRefused), user, shown.address);
+        let seat = if is_optional { Account::optional_seat } else { Account::seat };
+        let seat_of = |user| self.table.borrow().get(user).map(|it| seat(it)).transpose();
+        let seated = found.and_then(|user| Ok((user, seat_of(user)?)));
+        match seated {
+            Ok(_) => self.record(Happened::Login, user, shown.address),
+            // Clients repeat this attempt for as long as they run, and it harms none of them.
+            Err(why) if why == NO_ROOM_FOR_OPTIONAL => {}
+            Err(why) => self.record(Happened::LoginRefused(why), user, shown.address),
+        }
         seated
     }
 

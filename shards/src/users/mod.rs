@@ -20,6 +20,7 @@ use crate::reports::Reports;
 pub(crate) use self::gate::{CHANGED, audited, may_be_audited};
 pub use self::gate::{Credentials, Gate, Grant, Name};
 pub(crate) use self::replies::names_queue;
+pub(crate) use self::table::NO_ROOM_FOR_OPTIONAL;
 pub use self::table::{Registry, Seat, Table};
 pub(crate) use self::trail::{Pending, Trail, Visit};
 pub use crate::queue::Scope;

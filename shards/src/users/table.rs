@@ -18,6 +18,10 @@ const TOO_MANY_CHANGES: Rejection = Rejection::new(
 );
 const TOO_MANY_CONNECTIONS: Rejection =
     Rejection::new(Code::TooManyConnections, "the user has as many connections as it may have");
+pub(crate) const NO_ROOM_FOR_OPTIONAL: Rejection = Rejection::new(
+    Code::TooManyConnections,
+    "half of the allowed connections are in use: use the connection that you have",
+);
 const TOO_FAST: Rejection = Rejection::new(
     Code::QuotaExceeded,
     "the user puts more messages or bytes a second than it may: wait before the next put",
@@ -124,6 +128,14 @@ impl Account {
         // The seat counts itself out if there is no room for it.
         let before = connections.fetch_add(1, Ordering::Relaxed);
         if limit > 0 && before >= limit { Err(TOO_MANY_CONNECTIONS) } else { Ok(seat) }
+    }
+
+    /// Counts an optional connection, unless the user has half of those that it may have.
+    pub(crate) fn optional_seat(&self) -> Result<Seat, Rejection> {
+        let (limit, connections) = (self.limits.connections, &self.usage.connections);
+        let count = |used| (limit == 0 || used < limit.div_ceil(2)).then_some(used + 1);
+        let counted = connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count);
+        counted.map(|_| Seat(Arc::clone(&self.usage))).or(Err(NO_ROOM_FOR_OPTIONAL))
     }
 }
 

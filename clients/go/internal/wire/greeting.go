@@ -14,6 +14,10 @@ const (
 	Version = 6
 )
 
+// Optional is the bit in the stream of a greeting that says that the client can do without the
+// connection.
+const Optional = 1 << 31
+
 // The least limits with which the client can work, and the largest frame that it accepts.
 const (
 	frameBytesMin   = 256 << 10

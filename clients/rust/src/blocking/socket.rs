@@ -46,7 +46,7 @@ pub(crate) fn greeted(
 pub(crate) fn greeted_on(way: &Way, options: &Options) -> Result<Greeted, Error> {
     let mut outcome = Err(Error::Unusable("the shard has no address of its own".to_owned()));
     for address in &way.addresses {
-        outcome = greeted_at(address, options, way.shard).and_then(|found| {
+        outcome = greeted_at(address, options, Some(way)).and_then(|found| {
             way.check(&found.server).map(|()| found).map_err(|why| Error::Connect {
                 address: address.clone(),
                 source: Arc::new(io::Error::other(why)),
@@ -66,8 +66,8 @@ pub(crate) fn greeted_by(address: &str, options: &Options) -> Result<Greeted, Er
 
 /// Connects to the first address of a name that greets. One name may stand for all hosts of a
 /// cluster, of which one hangs or is no member.
-fn greeted_at(address: &str, options: &Options, shard: Option<u16>) -> Result<Greeted, Error> {
-    let greet = greeting::greet(options, shard)?;
+fn greeted_at(address: &str, options: &Options, way: Option<&Way>) -> Result<Greeted, Error> {
+    let greet = greeting::greet(options, way)?;
     let failed = |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
     let (mut last, mut reason) = (io::Error::new(io::ErrorKind::InvalidInput, NO_ADDRESS), None);
     let encryption = || options.tls.as_ref().map(|tls| Encryption::new(tls, address)).transpose();

@@ -10,20 +10,23 @@ use ringway_protocol::limits::{FRAME_BYTES_MAX, TOKEN_BYTES_MAX};
 use ringway_protocol::{Code, Reply, Request};
 
 use super::inbox::Inbox;
-use super::server::Server;
+use super::server::{Server, Way};
 use crate::error::{Error, Loss, invalid};
 use crate::options::Options;
 
 /// Bytes of an unknown peer's answer that the error shows.
 const SHOWN: usize = 48;
+/// The bit in the `stream` of a greeting that marks the connection as optional.
+const OPTIONAL: u32 = 1 << 31;
 
-/// The bytes of a greeting, which may ask for a shard.
-pub(crate) fn greet(options: &Options, shard: Option<u16>) -> Result<Vec<u8>, Error> {
+/// The bytes of a greeting, which may ask for the shard of a way.
+pub(crate) fn greet(options: &Options, way: Option<&Way>) -> Result<Vec<u8>, Error> {
     if options.token.len() > TOKEN_BYTES_MAX {
         return Err(invalid(Code::TooLarge, "the token is longer than 1,024 bytes"));
     }
-    let mut bytes = Vec::new();
-    Request::Greet(Greet::new(options.token.as_bytes())).encode(stream_for(shard), 0, &mut bytes);
+    let flags = |way: &Way| if way.is_optional { OPTIONAL } else { 0 };
+    let (stream, mut bytes) = (way.map_or(0, |way| stream_for(way.shard) | flags(way)), Vec::new());
+    Request::Greet(Greet::new(options.token.as_bytes())).encode(stream, 0, &mut bytes);
     Ok(bytes)
 }
 

@@ -25,6 +25,8 @@ pub(crate) struct Way {
     pub is_known: bool,
     /// The shard to ask for; `None` if the address is its own port.
     pub shard: Option<u16>,
+    /// Whether the client can do without the connection, so that the server may keep its room.
+    pub is_optional: bool,
     queues: Queues,
 }
 
@@ -97,7 +99,8 @@ impl Server {
         let mut addresses = Vec::from(addresses.map(str::to_owned));
         addresses.retain(|address| !address.is_empty());
         addresses.dedup();
-        Way { addresses, is_known, shard: self.id.as_ref().map(|_| shard as u16), queues }
+        let shard = self.id.as_ref().map(|_| shard as u16);
+        Way { addresses, is_known, shard, is_optional: shard.is_some(), queues }
     }
 
     fn host_of(&self, shard: usize) -> &str {

@@ -4,7 +4,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringway_protocol::greeting::{ClusterId, Greet, Membership, ServerId, Welcome, wanted_shard};
+use ringway_protocol::greeting::{
+    ClusterId, Greet, Membership, ONE_PORT_VERSION, ServerId, Welcome, wanted_shard,
+};
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::{Code, Frame, Header, Kind, Rejection};
 
@@ -13,7 +15,11 @@ use crate::limits::{REQUESTS_IN_FLIGHT_MAX, WAIT_BYTES_MAX};
 use crate::origin::{Identity, Interface};
 use crate::path::connection::{Connection, Phase, Stall};
 use crate::path::decode::Flow;
-use crate::users::{Audit, Credentials, Table};
+use crate::users::{Audit, Credentials, NO_ROOM_FOR_OPTIONAL, Table};
+
+/// The bit in the `stream` of a greeting with which a client says that it can do without the
+/// connection.
+const OPTIONAL: u32 = 1 << 31;
 
 /// Refuses a connection whose first frame is not a greeting.
 pub const NOT_A_GREETING: Rejection = Rejection::new(
@@ -122,7 +128,9 @@ impl<S> Dispatcher<'_, S> {
                 Flow::Welcomed
             }
             Err(why) => {
-                self.performer.stats().refused.add(why.code, 1);
+                if why != NO_ROOM_FOR_OPTIONAL {
+                    self.performer.stats().refused.add(why.code, 1);
+                }
                 connection.end_service(Some(why));
                 Flow::Close
             }
@@ -133,8 +141,15 @@ impl<S> Dispatcher<'_, S> {
     fn other_shard_wanted(&self, frame: Frame<'_>) -> Option<usize> {
         (frame.header.kind == Kind::Greet as u8).then_some(())?;
         let version = Greet::decode(frame.body).and_then(|greet| greet.agree()).ok()?;
-        let shard = wanted_shard(version, frame.header.stream)?;
+        let shard = wanted_shard(version, frame.header.stream & !OPTIONAL)?;
         (shard != self.performer.shard && self.handoffs.local().contains(&shard)).then_some(shard)
+    }
+
+    /// Returns true if this host has half of its connections, apart from the one that greets.
+    fn is_half_full(&self) -> bool {
+        let shards = &self.performer.stats[self.handoffs.local()];
+        let open: usize = shards.iter().map(|it| it.connections.get() as usize).sum();
+        2 * open.saturating_sub(1) >= self.performer.connections_max.saturating_mul(shards.len())
     }
 
     fn identify(&self, connection: &Connection<S>) -> ServerId {
@@ -164,10 +179,14 @@ impl<S> Dispatcher<'_, S> {
         if let Some(why) = self.reception.proxy.as_ref().and_then(|proxy| proxy.refusal()) {
             return Err(why);
         }
+        let is_optional = version >= ONE_PORT_VERSION && frame.header.stream & OPTIONAL != 0;
+        if is_optional && self.is_half_full() {
+            return Err(NO_ROOM_FOR_OPTIONAL);
+        }
         let (gate, address) = (&self.performer.gate, connection.address);
         let names = if gate.is_open() { Vec::new() } else { connection.names() };
         let (user, seat) =
-            gate.log_in(Credentials { token: greet.token, names: &names, address })?;
+            gate.admit(Credentials { token: greet.token, names: &names, address }, is_optional)?;
         connection.identity = Identity { user, interface: Interface::Native };
         connection.seat = seat;
         let partitions = self.performer.stores.partitions();
