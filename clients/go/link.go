@@ -25,7 +25,7 @@ var errOtherServer = errors.New("another server answers there")
 
 // link is the way to one shard. It is a shortcut, since the first connection serves every queue.
 type link struct {
-	// conn is nil until a connection has reached the shard. It may pass through another host.
+	// conn is nil while no connection reaches the shard. It may pass through another host.
 	conn atomic.Pointer[conn]
 	// isDirect is true if there is no better connection.
 	isDirect atomic.Bool
@@ -117,6 +117,37 @@ func (c *Client) adoptLink(v *view, link *link, conn *conn) {
 	link.isDirect.Store(isDirect)
 	if before != nil && before != v.entry {
 		before.endsWhenIdle.Store(true)
+	}
+}
+
+// survivesEndOf returns true if the first connection to a single server still answers after a
+// further one has ended. A new view could lead to another server. Until this is known, requests for
+// the ended connection are retried, since a put into a broken first one has an unknown outcome.
+func (c *Client) survivesEndOf(v *view, ended *conn) bool {
+	if ended == v.entry || v.entry.greeting.Cluster != 0 || c.view.Load() != v ||
+		ended.err == errSilent {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, c.config.connectTimeout)
+	defer cancel()
+	_, err := v.entry.roundTrip(ctx, &request{kind: wire.Ping})
+	return err == nil
+}
+
+// forgetFurther lets requests do without a connection that has ended, and replace it later.
+func (c *Client) forgetFurther(v *view, ended *conn) {
+	c.config.logger.Debug("ringway: a further connection has ended",
+		"address", ended.address, "error", ended.err)
+	c.mu.Lock()
+	for _, state := range c.conns {
+		if state.spare != nil && state.spare.conn == ended {
+			state.spare = nil
+		}
+	}
+	c.mu.Unlock()
+	if link := &v.links[ended.greeting.Shard]; link.conn.CompareAndSwap(ended, nil) {
+		link.isDirect.Store(false)
+		link.isTrying.Store(sleep(c.ctx, linkPauseMin) != nil)
 	}
 }
 

@@ -220,6 +220,39 @@ func TestNoRequestReachesAnotherServer(t *testing.T) {
 	}
 }
 
+func TestAClientStaysWithItsServerWhenAShortcutEnds(t *testing.T) {
+	ctx := begin(t)
+	var backend atomic.Value
+	var network network
+	own, decoy, log := serve(t, onePort...), newDecoy(t), &lockedText{}
+	backend.Store(own.Address)
+	proxy := startProxy(t, own.Host, func() string { return backend.Load().(string) })
+	client := connect(t, proxy, network.option(), logTo(log))
+	queues := onEachPartition(ctx, t, client, ringway.QueueDedup(time.Hour))
+	until(ctx, t, "each shard has its connection", client.IsDirect)
+
+	backend.Store(decoy.Address)
+	network.each(func(s *socket) {
+		if s != network.sockets[0] {
+			s.Close()
+		}
+	})
+	judge := connect(t, own.Address)
+	for _, q := range queues {
+		put(ctx, t, q, "")
+		equal(t, stats(ctx, t, judge.Queue(q.Name())).Puts, 1)
+	}
+	backend.Store(own.Address)
+	until(ctx, t, "each shard has its connection again", client.IsDirect)
+	equal(t, strings.Contains(log.String(), "WARN"), false)
+
+	backend.Store(decoy.Address)
+	network.cut()
+	until(ctx, t, "the change of the server is reported", func() bool {
+		return strings.Contains(log.String(), `WARN msg="ringway: another server answers`)
+	})
+}
+
 func TestATunnelIsUsedForAllShards(t *testing.T) {
 	ctx := begin(t)
 	local := newDecoy(t)

@@ -14,7 +14,8 @@ import (
 var errReplaced = errors.New("the connection was replaced")
 
 // view is the server as one greeting has shown it, with the connections that requests share. When
-// one of these ends, the shards may have moved, so the whole view is replaced.
+// one of these ends in a cluster, the shards may have moved, so the whole view is replaced. The
+// view of a single server lasts as long as its first connection answers.
 type view struct {
 	// number counts the views of the client. An id can only vanish in a restart between two views.
 	number uint64
@@ -106,8 +107,14 @@ func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
 	c.connecting, c.failure = nil, attempt.err
 	c.mu.Unlock()
 	close(attempt.done)
-	if attempt.err == nil && known != nil {
-		c.config.logger.Info("ringway: connected again", "address", entry.address)
+	if attempt.err != nil || known == nil {
+		return
+	}
+	c.config.logger.Info("ringway: connected again", "address", entry.address)
+	before, now := known.Dataset(), entry.greeting.Dataset()
+	if before != 0 && now != 0 && before != now {
+		c.config.logger.Warn("ringway: another server answers, or the server has restarted "+
+			"without its data", "address", entry.address)
 	}
 }
 
@@ -117,7 +124,16 @@ func (c *Client) adoptLocked(conn *conn, v *view) bool {
 	adopted := c.spawnLocked(func() {
 		conn.run()
 		c.mu.Lock()
+		if next := c.conns[conn].spare; next != nil && next.conn != nil {
+			next.conn.endsWhenIdle.Store(true)
+		}
 		delete(c.conns, conn)
+		c.mu.Unlock()
+		if v != nil && c.survivesEndOf(v, conn) {
+			c.forgetFurther(v, conn)
+			return
+		}
+		c.mu.Lock()
 		wasCurrent := v != nil && conn.err != errReplaced && c.view.CompareAndSwap(v, nil)
 		c.mu.Unlock()
 		if wasCurrent {

@@ -148,15 +148,20 @@ def test_a_further_connection_to_another_server_gets_no_request(
 
 
 def test_queues_are_restored_on_a_server_that_was_started_earlier(
-    one_port: str, tmp_path: Path, name: str
+    one_port: str, tmp_path: Path, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with ExitStack() as first, closing(Proxy(first.enter_context(serving(tmp_path)))) as proxy:
-        with ringway.connect(proxy.address) as client, ringway.connect(one_port) as judge:
-            queue = client.declare(name, dedup=600)
-            proxy.target = one_port
-            first.close()
-            queue.put(b"job")
-            assert judge.open(name).stat()["ready"] == 1
+    with (
+        ExitStack() as first,
+        closing(Proxy(first.enter_context(serving(tmp_path)))) as proxy,
+        ringway.connect(proxy.address) as client,
+        ringway.connect(one_port) as judge,
+    ):
+        queue = client.declare(name, dedup=600)
+        proxy.target = one_port
+        first.close()
+        queue.put(b"job")
+        assert judge.open(name).stat()["ready"] == 1
+        assert f"another server answers at {proxy.address}" in caplog.text
 
 
 def test_failed_attempts_have_growing_pauses(

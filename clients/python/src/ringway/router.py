@@ -10,6 +10,7 @@ its unsent requests move to another one together, after the replies to those tha
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from typing import Any
 
@@ -22,6 +23,8 @@ from ringway.endpoint import Endpoint
 from ringway.settings import Settings, hosts_of
 from ringway.shortcut import Shortcut
 from ringway.waits import Loop
+
+log = logging.getLogger("ringway")
 
 
 class Router:
@@ -92,7 +95,12 @@ class Router:
     def _greeted(self, greeting: Greeting) -> None:
         """After a restart or a failover the server may have other shards, and other addresses may
         work. So earlier failures of shortcuts do not count."""
-        self.greeting = greeting
+        before, self.greeting = self.greeting and self.greeting.dataset, greeting
+        if before and greeting.dataset and before != greeting.dataset:
+            log.warning(
+                "another server answers at %s, or the server has restarted without its data",
+                self.first.peer,
+            )
         self.first.link.shard = greeting.shard
         self._drop_unconnected()
         for shortcut in self._shortcuts.values():

@@ -116,10 +116,21 @@ impl<L: Link> Endpoint<L> {
         self.state.hosts.known().named.clone_from(&server.hosts);
         if self.way.is_none() {
             server.cluster.inspect(|it| self.state.hosts.known().cluster = Some(*it));
-            self.state.hosts.known().dataset = server.dataset();
+            self.note_dataset(server.dataset());
             election::learn_hosts(&self.address, &self.options, &self.state);
         }
         Ok(link)
+    }
+
+    fn note_dataset(&self, dataset: Option<u64>) {
+        let before = std::mem::replace(&mut self.state.hosts.known().dataset, dataset);
+        if before.zip(dataset).is_some_and(|(before, now)| before != now) {
+            #[cfg(feature = "tokio")]
+            log::warn!(
+                "another server answers at {}, or the server has restarted without its data",
+                self.address
+            );
+        }
     }
 
     /// Ends the connection if its shard is not among those of a later greeting.
