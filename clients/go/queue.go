@@ -115,26 +115,35 @@ func (c *Client) Open(ctx context.Context, name string) (*Queue, error) {
 	return q, nil
 }
 
-// Declare creates a queue, or finds it. Without options it accepts any existing queue. With
-// options, an existing queue must have the same ones, or the error is [ErrConflict]; only the
-// options of job control, such as [QueueRate], are changed instead.
+// Declare creates a queue, or finds it. If an existing queue has another value for one of the given
+// options, the error is [ErrConflict], unless [QueueUpdate] changes it. The options of job control,
+// such as [QueueRate], are always changed.
 func (c *Client) Declare(ctx context.Context, name string, options ...QueueOption) (*Queue, error) {
 	values, err := optionValues(options)
 	if err != nil {
 		return nil, err
 	}
+	updates := values[updateOption] == true
+	delete(values, updateOption)
 	q := c.Queue(name)
 	if err := q.revive(ctx); err != nil && !refusedWith(err, ErrNoSuchQueue) {
 		return nil, err
 	}
 	id, err := q.declare(ctx, values)
-	if before := q.found.Load(); err == nil && before != nil && before.id != id {
+	if updates && refusedWith(err, ErrConflict) {
+		if id, err = q.declare(ctx, nil); err == nil {
+			err = q.alter(ctx, id, values)
+		}
+	}
+	before := q.found.Load()
+	isReplaced := before != nil && before.id != id
+	if err == nil && isReplaced {
 		err = q.replay(ctx, id, q.savedRecipe().extras)
 	}
 	if err == nil {
 		_, err = q.describe(ctx, id)
 	} else if refusedWith(err, ErrConflict) {
-		err = q.explainConflict(ctx, values, err)
+		err = about(err, "declaring %q", q.name)
 	} else if refusedWith(err, ErrForbidden) {
 		err = q.named(err)
 	}
@@ -142,9 +151,11 @@ func (c *Client) Declare(ctx context.Context, name string, options ...QueueOptio
 		return nil, err
 	}
 	q.remember(func(r *recipe) {
-		if r.declared = true; len(values) > 0 {
-			r.options = values
+		if isReplaced && len(values) > 0 {
+			r.options, r.updates = values, false
 		}
+		r.declared, r.updates = true, r.updates || updates
+		maps.Copy(r.options, values)
 	})
 	return q, nil
 }

@@ -43,6 +43,12 @@ func (l Level) String() string {
 // [time.Duration].
 func QueueSetting(name string, value any) QueueOption { return QueueOption{name, value} }
 
+// QueueUpdate lets [Client.Declare] change the other options that it is given, if the queue exists
+// with different values.
+func QueueUpdate() QueueOption { return QueueOption{updateOption, true} }
+
+const updateOption = "update"
+
 // QueueMessagesMax limits the messages of the queue.
 func QueueMessagesMax(n int64) QueueOption { return QueueOption{"messages_max", n} }
 

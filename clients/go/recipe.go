@@ -15,6 +15,8 @@ type recipe struct {
 	// declared is true if the client may create the queue.
 	declared bool
 	options  map[string]any
+	// updates is true if the options replace those that another program has chosen.
+	updates bool
 	// extras are the requests that complete the queue, without the id in front.
 	extras map[extra][]byte
 	// deleted is the id of an earlier queue with this name that is known to have been deleted.
@@ -82,7 +84,7 @@ func (q *Queue) savedRecipe() recipe {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	r := &q.recipe
-	return recipe{r.declared, maps.Clone(r.options), maps.Clone(r.extras), r.deleted}
+	return recipe{r.declared, maps.Clone(r.options), r.updates, maps.Clone(r.extras), r.deleted}
 }
 
 // hasRecipe returns true if there is anything to restore.

@@ -2,9 +2,6 @@ package ringway
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -139,8 +136,9 @@ func (q *Queue) restore(ctx context.Context, id uint64, saved recipe) (_ uint64,
 		if declared, err = q.declare(ctx, saved.options); err == nil {
 			id = declared
 		} else if refusedWith(err, ErrConflict) {
+			conflict := err
 			if id, err = q.open(ctx); err == nil {
-				err = q.replaceDefaults(ctx, id, saved.options)
+				err = q.resolveConflict(ctx, id, saved, conflict)
 			}
 		}
 	} else if len(saved.options) > 0 {
@@ -157,69 +155,35 @@ func (q *Queue) restore(ctx context.Context, id uint64, saved recipe) (_ uint64,
 	return id, q.replay(ctx, id, saved.extras)
 }
 
-// replaceDefaults gives a queue its options back if another program, such as a pool, was the first
-// to declare it after the restart, and has chosen no options.
-func (q *Queue) replaceDefaults(ctx context.Context, id uint64, options map[string]any) error {
-	current, err := q.optionsOf(ctx, id)
-	// The defaults are settings of the server. It accepts a declaration with one option only if
-	// all other options have them.
-	for _, name := range []string{"lease_ms", "messages_max"} {
-		if err == nil {
-			_, err = q.declare(ctx, object{name: current[name]})
+// resolveConflict gives a queue its options back after another program was the first to declare it.
+// Without an update, it does so only if that program, such as a pool, has chosen no options.
+func (q *Queue) resolveConflict(ctx context.Context, id uint64, r recipe, conflict error) error {
+	if !r.updates {
+		if err := q.declareDefaults(ctx); refusedWith(err, ErrConflict) {
+			return conflict
+		} else if err != nil {
+			return err
 		}
 	}
-	if refusedWith(err, ErrConflict) {
-		return q.explainConflict(ctx, options, err)
+	return q.alter(ctx, id, r.options)
+}
+
+// declareDefaults fails with [ErrConflict] unless all options of the queue have their defaults. The
+// server accepts those of the protocol in place of its own.
+func (q *Queue) declareDefaults(ctx context.Context) error {
+	const messagesMax, bytesMax, leaseMS, waitMaxMS = 10_000_000, 1 << 30, 30_000, 60_000
+	deliveriesMax := uint32(16)
+	if strings.HasSuffix(q.name, ".dead") || len(q.name+".dead") > nameBytesMax {
+		deliveriesMax = 0 // it can have no dead letters
 	}
-	if err != nil {
-		return err
-	}
-	return q.alter(ctx, id, options)
+	body := wire.Body{1, uint8(len(q.name)), 0, 0}.U64(messagesMax).U64(bytesMax).
+		U32(leaseMS).U32(waitMaxMS).U32(deliveriesMax).Zeros(68).Text(q.name)
+	r := &request{kind: wire.Declare, body: body, partition: wire.HashOf(q.name)}
+	_, err := q.client.do(ctx, r)
+	return err
 }
 
 func (q *Queue) alter(ctx context.Context, id uint64, options map[string]any) error {
 	r := &request{kind: wire.Control, body: wire.NewBody(id), partition: wire.PartitionOf(id)}
 	return q.client.doJSON(ctx, r, "alter", options, nil)
-}
-
-func (q *Queue) optionsOf(ctx context.Context, id uint64) (map[string]json.RawMessage, error) {
-	var defined struct{ Options map[string]json.RawMessage }
-	r := &request{kind: wire.Control, body: wire.NewBody(id), partition: wire.PartitionOf(id)}
-	err := q.client.doJSON(ctx, r, "options", object{}, &defined)
-	return defined.Options, err
-}
-
-// comparedOptions are those that a declaration does not change, with their usual defaults. They
-// serve only to explain a conflict.
-var comparedOptions = object{
-	"messages_max": 10_000_000, "bytes_max": 1 << 30, "lease_ms": 30_000, "wait_max_ms": 60_000,
-	"deliveries_max": 16, "full_policy": "reject", "level": nil, "priority": "strict", "ttl_ms": 0,
-	"dead_letter_expired": false, "backoff_ms": 0, "backoff_max_ms": 0, "dedup_ms": 0,
-	"dedup_max": 0, "keep_ms": 0, "keep_messages": 0, "keep_bytes": 0, "idle_ms": 0, "spread": 0,
-	"spread_order": "relaxed",
-}
-
-// explainConflict names the queue and the options in which it differs from a declaration.
-func (q *Queue) explainConflict(ctx context.Context, options map[string]any, conflict error) error {
-	var current map[string]json.RawMessage
-	id, err := q.open(ctx)
-	if err == nil {
-		current, err = q.optionsOf(ctx, id)
-	}
-	var differences []string
-	for _, name := range slices.Sorted(maps.Keys(comparedOptions)) {
-		value, given := options[name]
-		if !given {
-			value = comparedOptions[name]
-		}
-		wanted, _ := json.Marshal(value) // the declaration has encoded it before
-		if has := string(current[name]); value != nil && has != "" && has != string(wanted) {
-			differences = append(differences, fmt.Sprintf("%s %s instead of %s", name, has, wanted))
-		}
-	}
-	if err != nil || len(differences) == 0 {
-		return about(conflict, "the queue %q", q.name)
-	}
-	return refusal(ErrConflict, "the queue %q exists with %s: declare it with its options, or "+
-		"change them with Alter", q.name, strings.Join(differences, ", "))
 }

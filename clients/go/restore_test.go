@@ -162,8 +162,31 @@ func TestWorkLeavesItsQueueToTheProgramThatDeclaresIt(t *testing.T) {
 
 	err := errorOf(producer.Declare(ctx, name, ringway.QueueLease(time.Second)))
 	is(t, err, ringway.ErrConflict)
-	contains(t, err.Error(), fmt.Sprintf("%q exists with dedup_ms 3600000 instead of 0, "+
+	contains(t, err.Error(), fmt.Sprintf("%q: the queue exists with "+
 		"lease_ms 30000 instead of 1000:", name))
+}
+
+func TestADeclarationComparesAndUpdatesOnlyItsOwnOptions(t *testing.T) {
+	ctx := begin(t)
+	var network network
+	server := serve(t)
+	older, newer := connect(t, server.Address), connect(t, server.Address, network.option())
+	old := must(older.Declare(ctx, "jobs", ringway.QueueDeliveriesMax(5)))(t)
+	check(t, old.Alter(ctx, ringway.QueueMessagesMax(7)))
+	must(newer.Declare(ctx, "jobs", ringway.QueueDeliveriesMax(5)))(t)
+	q := must(newer.Declare(ctx, "jobs", ringway.QueueDeliveriesMax(6), ringway.QueueUpdate()))(t)
+	limitsOf := func(q *ringway.Queue) []any {
+		options := must(q.Options(ctx))(t)
+		return []any{options["deliveries_max"], options["messages_max"]}
+	}
+	equal(t, limitsOf(q), []any{6., 7.})
+
+	network.down.Store(true)
+	server.Stop(syscall.SIGKILL)
+	check(t, server.Start())
+	equal(t, limitsOf(old), []any{5., 7.})
+	network.down.Store(false)
+	equal(t, limitsOf(q), []any{6., 7.})
 }
 
 func TestADeletedQueueStaysDeleted(t *testing.T) {

@@ -648,9 +648,12 @@ pub struct DeclareRequest {
     /// In place of `definition`, for servers that do not know it yet.
     #[prost(message, optional, tag = "2")]
     pub options: ::core::option::Option<QueueOptions>,
-    /// The options that differ from the server's defaults.
+    /// The options that the queue has to have. A new queue gets the server's defaults for the rest.
     #[prost(message, optional, tag = "3")]
     pub definition: ::core::option::Option<QueueDefinition>,
+    /// Changes the options of `definition` if the queue has other values, instead of failing.
+    #[prost(bool, tag = "4")]
+    pub update: bool,
 }
 /// The options of a queue.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -1221,7 +1224,7 @@ pub mod queue_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Makes a queue, or finds it with the same options.
+        /// Makes a queue, or finds it with the options that are given.
         pub async fn declare(
             &mut self,
             request: impl tonic::IntoRequest<super::DeclareRequest>,
@@ -1640,7 +1643,7 @@ pub mod queue_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with QueueServiceServer.
     #[async_trait]
     pub trait QueueService: std::marker::Send + std::marker::Sync + 'static {
-        /// Makes a queue, or finds it with the same options.
+        /// Makes a queue, or finds it with the options that are given.
         async fn declare(
             &self,
             request: tonic::Request<super::DeclareRequest>,

@@ -262,6 +262,15 @@ def test_another_program_may_be_first_after_a_restart(server: Server) -> None:
         assert queue.describe().options.lease == 9
 
 
+def test_an_update_is_repeated_if_an_older_release_is_first(server: Server) -> None:
+    with ringway.connect(server.address) as client, ringway.connect(server.address) as other:
+        old = other.declare("jobs", lease=5, ttl=60)
+        new = client.declare("jobs", lease=9, update=True)
+        server.restart()
+        options = [queue.describe().options for queue in (old, new)]
+        assert [(it.lease, it.ttl) for it in options] == [(5, 60), (9, 60)]
+
+
 def test_threads_share_a_subscription_over_a_restart(server: Server) -> None:
     """One thread subscribes again after the restart, and all threads continue."""
     with ringway.connect(server.address) as client:

@@ -141,20 +141,39 @@ impl Client {
     /// Creates a queue, or finds it with equal options. Returns whether it was created.
     pub async fn declare(&self, queue: &str, options: Option<QueueOptions>) -> Result<bool, Error> {
         let options = options.as_ref().map(words::options).transpose()?;
-        self.send_declare(proto::DeclareRequest { queue: queue.into(), options, definition: None })
-            .await
+        let queue = queue.into();
+        self.send_declare(proto::DeclareRequest { queue, options, ..Default::default() }).await
     }
 
     /// See [`Client::declare_with`](crate::Client::declare_with). Returns whether it was created.
     pub async fn declare_with(&self, queue: &str, options: &QueuePatch) -> Result<bool, Error> {
+        self.declare_named(queue, options, false).await
+    }
+
+    /// See [`Client::declare_or_update`](crate::Client::declare_or_update). Servers up to
+    /// 0.1.0+f51c540f refuse other values with `Conflict` instead.
+    pub async fn declare_or_update(
+        &self,
+        queue: &str,
+        options: &QueuePatch,
+    ) -> Result<bool, Error> {
+        self.declare_named(queue, options, true).await
+    }
+
+    async fn declare_named(
+        &self,
+        queue: &str,
+        options: &QueuePatch,
+        update: bool,
+    ) -> Result<bool, Error> {
         let definition = Some(words::converted(options)?);
         // An older server would ignore the definition, but it refuses this call.
         match self.options_of(queue).await {
             Err(error) if error.code() != Some(Code::NoSuchQueue) => return Err(error),
             _ => {}
         }
-        self.send_declare(proto::DeclareRequest { queue: queue.into(), options: None, definition })
-            .await
+        let queue = queue.into();
+        self.send_declare(proto::DeclareRequest { queue, options: None, definition, update }).await
     }
 
     /// Changes the options that are given, all or none, and returns the values of all.

@@ -155,7 +155,8 @@ async fn answer(
         }
         Route::Find(name) if !queues.exists(&name).await? => Err(misplaced(&name)),
         Route::Declare(name) | Route::Find(name) => {
-            let created = queues.declare(&name, options::read(&body)?).await?;
+            let updates = workflows::switch(head.uri.query().unwrap_or_default(), "update")?;
+            let created = queues.declare(&name, options::read(&body)?, updates).await?;
             Ok(object!(created_or_found(created), queue: &name, created: created))
         }
         Route::Workflow(name, action) => {

@@ -298,11 +298,22 @@ impl Queues {
         act(queue).await
     }
 
-    /// Makes a queue, or finds it with the same options; returns whether it was made.
-    pub async fn declare(&self, name: &str, options: Patch) -> Result<bool, Refused> {
+    /// Makes a queue, or finds it with these options; returns whether it was made. With `updates`,
+    /// it changes the options that differ.
+    pub async fn declare(
+        &self,
+        name: &str,
+        options: Patch,
+        updates: bool,
+    ) -> Result<bool, Refused> {
         QueueName::new(name)?;
-        let ask = Ask::Declare(Declare { name: name.to_owned(), options });
-        Ok(self.control_of::<Defined>(self.session.partition_of(name), &ask).await?.created)
+        let ask = Ask::Declare(Declare { name: name.to_owned(), options: options.clone() });
+        match self.control_of::<Defined>(self.session.partition_of(name), &ask).await {
+            Err(why) if updates && why.code == Code::Conflict => {
+                self.control::<Defined>(name, &Ask::Alter(options)).await.map(|_| false)
+            }
+            defined => Ok(defined?.created),
+        }
     }
 
     /// Declares a queue of the gateway itself, and returns its id as well.

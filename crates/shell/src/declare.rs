@@ -17,15 +17,16 @@ Examples:
   ringway queue declare events --keep 7d --keep-bytes 512MiB    done messages can be replayed
   ringway queue declare ring --messages-max 1000 --when-full drop-oldest
   ringway queue declare big --spread 4 --spread-order per-key
+  ringway queue declare jobs --lease 2m --update  also if the queue has another lease
   ringway queue declare metrics --level written   faster; a power failure may lose a second
   ringway queue declare api --rate 10/s --concurrency 20 --tenant-concurrency 2 --track 1d
 
 Without --level a queue is durable if the server has a --data directory, and in memory otherwise. \
 The levels written and durable need such a directory.
 
-An option that is not given has the server's default. Declaring the queue again with the same \
-options is fine, with others is an error: see `ringway queue alter`. The flags of job control are \
-an exception: they also change an existing queue.";
+A new queue has the server's default for each option that is not given. If the queue exists, only \
+the given options are compared. Another value is an error, unless --update changes it. The flags \
+of job control are an exception: they always change an existing queue.";
 
 const ALTER_EXAMPLES: &str = "\
 Examples:
@@ -49,6 +50,10 @@ pub struct DeclareArguments {
     /// Name: 1 to 255 letters, digits, '.', '_', '-' or '/'
     name: String,
 
+    /// Change the given options if the queue exists with other values
+    #[arg(long)]
+    update: bool,
+
     #[command(flatten)]
     options: OptionArguments,
 }
@@ -65,7 +70,11 @@ pub struct AlterArguments {
 
 pub fn run(session: &mut Session, arguments: &DeclareArguments) -> Outcome {
     let (name, patch) = (&arguments.name, arguments.options.patch()?);
-    let (queue, created) = session.client.declare_with(name, patch).map_err(failure)?;
+    let declared = match arguments.update {
+        true => session.client.declare_or_update(name, patch),
+        false => session.client.declare_with(name, patch),
+    };
+    let (queue, created) = declared.map_err(failure)?;
     let mut document = json!({ "queue": name, "id": queue.0.to_string(), "created": created });
     let has_features = !patch.only(QueueOption::is_feature).is_empty();
     if has_features {
@@ -73,8 +82,8 @@ pub fn run(session: &mut Session, arguments: &DeclareArguments) -> Outcome {
     }
     let found = match created {
         true => "declared",
-        false if has_features => "was there already, and has these options now",
         false if patch.is_empty() => "was there already",
+        false if has_features || arguments.update => "was there already, and has these options now",
         false => "was there already, with these options",
     };
     session.answer(&document, &format!("{name} {found}"))

@@ -92,7 +92,7 @@ macro_rules! verbs {
 }
 
 verbs! {
-    /// Make a queue, or find that it is there with the same options
+    /// Make a queue, or find that it is there with the given options
     Declare(declare::DeclareArguments) => declare::run;
     /// Change the options of a queue
     Alter(declare::AlterArguments) => declare::alter;

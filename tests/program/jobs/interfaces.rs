@@ -69,6 +69,7 @@ fn the_cases_through_rust() {
     let send = |client: Client, Step { verb, queue, id, patch }: &Step<'_>| {
         Ok(match *verb {
             "declare" => json!(client.declare_with(queue, patch)?.1),
+            "update" => json!(client.declare_or_update(queue, patch)?.1),
             "alter" => json!(client.alter_with(client.open(queue)?, patch)?),
             "has" => json!(client.options_of(client.open(queue)?)?),
             "redrive" => counts(client.redrive_into(client.open(queue)?, None)?),
@@ -87,6 +88,7 @@ fn the_cases_through_grpc() {
         let client = ringway_client::grpc::Client::connect(address, &Options::default()).await?;
         Ok(match *verb {
             "declare" => json!(client.declare_with(queue, patch).await?),
+            "update" => json!(client.declare_or_update(queue, patch).await?),
             "alter" => json!(client.alter_with(queue, patch).await?),
             "has" => json!(client.options_of(queue).await?),
             "redrive" => counts(client.redrive_into(queue).await?),
@@ -103,6 +105,7 @@ fn the_cases_through_http() {
     check(|server, Step { verb, queue, id, patch }| {
         let (request, body) = match *verb {
             "declare" => (format!("PUT queues/{queue}"), json!(patch)),
+            "update" => (format!("PUT queues/{queue}?update=true"), json!(patch)),
             "alter" => (format!("POST queues/{queue}/alter"), json!(patch)),
             "has" => (format!("GET queues/{queue}"), Value::Null),
             "redrive" => (format!("POST queues/{queue}/redrive"), Value::Null),
@@ -128,6 +131,7 @@ fn the_cases_through_the_command() {
         }));
         let line = match *verb {
             "declare" | "alter" | "redrive" => format!("queue {verb} {queue}{flags} --json"),
+            "update" => format!("queue declare {queue}{flags} --update --json"),
             "has" => format!("queue show {queue} --json"),
             _ => format!("job {verb} {queue} {id} --json"),
         };
@@ -153,6 +157,7 @@ for line in sys.stdin:
         try:
             reply = {"Ok": {
                 "declare": lambda: client.declare(name, **values_of(patch)).name,
+                "update": lambda: client.declare(name, update=True, **values_of(patch)).name,
                 "alter": lambda: client.open(name).alter(**values_of(patch)),
                 "has": lambda: patch_of(client.open(name).options()),
                 "redrive": lambda: client.open(name).redrive()._asdict(),
@@ -178,6 +183,30 @@ fn the_cases_through_python() {
         serde_json::from_str(&replies.next().expect("a reply").expect("text")).expect("JSON")
     });
     assert!(python.wait().expect("it ends with its input").success());
+}
+
+#[test]
+fn a_conflict_names_each_option_with_both_values() {
+    let server = Server::start(&["--shards=1"]);
+    server.queue(&["declare", "jobs", "--deliveries-max=3", "--ttl=1s"]).well();
+    let options = QueuePatch::new().with("deliveries_max", 4).with("full_policy", "hold");
+    let error = server.client().declare_with("jobs", &options).unwrap_err().to_string();
+    let expected = "exists with deliveries_max 3 instead of 4, full_policy reject instead of hold:";
+    assert!(error.contains(expected), "{error}");
+}
+
+#[test]
+fn an_update_is_repeated_if_an_older_release_restores_the_queue_first() {
+    let flags = ["--shards=1", "--listen", &crate::command::free_address()];
+    let lease = |ms| QueuePatch::new().with("lease_ms", ms);
+    let server = Server::start(&flags);
+    let (old, new) = (server.client(), server.client());
+    let (queue, _) = old.declare_with("jobs", &lease(1000).with("ttl_ms", 7)).expect("declared");
+    new.declare_or_update("jobs", &lease(2000)).expect("updated");
+    drop(server);
+    let _server = Server::start(&flags);
+    let options = [old, new].map(|client| client.describe(queue).expect("restored").options);
+    assert_eq!(options.map(|it| (it.lease_ms, it.ttl_ms)), [(1000, 7), (2000, 7)]);
 }
 
 #[test]

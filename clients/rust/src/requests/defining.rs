@@ -16,7 +16,8 @@ const PATCHES_VERSION: u16 = 4;
 
 client_methods! {
     /// Creates a queue with these options and the server's defaults, or finds it. Also returns
-    /// whether this request created it. `docs/options.md` has the names and the rules.
+    /// whether this request created it. Of an existing queue, only these options are compared.
+    /// `docs/options.md` has the names and the rules.
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -46,6 +47,20 @@ client_methods! {
         self.remember(name, QueueId(defined.queue), Some(None), self.deadline()).await?;
         self.remember_options(&defined, options)?;
         Ok((QueueId(defined.queue), defined.created))
+    }
+
+    /// Like [`Client::declare_with`](crate::Client::declare_with), but changes the given options if
+    /// the queue has other values. It does that also when it restores the queue after a restart.
+    fn declare_or_update(&self, name: &str, options: &Patch) -> Result<(QueueId, bool), Error> {
+        let (queue, created) = match self.declare_with(name, options).await {
+            Err(error) if error.code() == Some(Code::Conflict) => {
+                let found = self.declare_new(name, None).await?;
+                self.alter_with(found.0, options).await.map(|_| found)?
+            }
+            declared => declared?,
+        };
+        self.directory.updated(queue, options.only(|option| !option.is_feature()));
+        Ok((queue, created))
     }
 
     /// Changes the options that are given, all or none, and returns the values of all.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use ringway_jobs::definition::Patch;
 use ringway_jobs::words::Controls;
 use ringway_protocol::request::GroupFlags;
 use ringway_protocol::{GroupId, Level, QueueId, QueueOptions};
@@ -42,6 +43,8 @@ pub(super) struct Remembered {
     pub learned: Moment,
     /// The options of the declaration; `None` if the queue was only opened.
     pub declared: Option<Option<QueueOptions>>,
+    /// Names the options of `declared` that replace those of another program after a restart.
+    pub updated: Patch,
     pub groups: Vec<RememberedGroup>,
     pub patterns: Vec<String>,
     /// The controls, if this client has changed them.
@@ -144,8 +147,9 @@ impl Directory {
             // The queue was deleted and created again. The old id must not refer to the new queue.
             known.forget(place);
         }
-        let (name, ids, (groups, patterns)) = (name.to_owned(), vec![id], Default::default());
-        known.add(Remembered { name, ids, learned, declared, groups, patterns, controls: None });
+        let (name, ids) = (name.to_owned(), vec![id]);
+        let (updated, groups, patterns, controls) = Default::default();
+        known.add(Remembered { name, ids, learned, declared, updated, groups, patterns, controls });
     }
 
     /// Changes the entry of a queue, if there is one.
@@ -192,6 +196,11 @@ impl Directory {
             }
             *declared = Some(options);
         });
+    }
+
+    /// Stores the options that a declaration may change.
+    pub fn updated(&self, queue: QueueId, options: Patch) {
+        self.change(queue, |known| known.updated = options);
     }
 
     /// Stores the controls of a queue.

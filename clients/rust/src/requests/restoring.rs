@@ -11,7 +11,8 @@
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use ringway_jobs::words::{Ask, Controls};
+use ringway_jobs::definition::Definition;
+use ringway_jobs::words::{Ask, Controls, Defined};
 use ringway_protocol::reply::SHARD_COLUMNS;
 use ringway_protocol::request::{Binding, ChangeGroup, GroupOperation, Start};
 use ringway_protocol::{Code, Pattern, QueueId, QueueOptions, Reply, Request};
@@ -132,10 +133,34 @@ impl<L: Link> Hub<L> {
         };
         let id = match made {
             Some(id) => id,
-            None => self.call_within(deadline, &Request::Open { name }, opened).await?,
+            None => {
+                let id = self.call_within(deadline, &Request::Open { name }, opened).await?;
+                self.update_again(&known, id, deadline).await.map(|()| id)?
+            }
         };
         self.set_up_again(known, id, deadline).await?;
         Ok(Some(id))
+    }
+
+    /// Changes the options that the program has declared with an update, if that is allowed.
+    async fn update_again(
+        &self,
+        known: &Remembered,
+        queue: QueueId,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let Some(options) = known.declared.flatten().filter(|_| !known.updated.is_empty()) else {
+            return Ok(());
+        };
+        let all = Definition::plain(options).values();
+        let alter = Ask::Alter(all.only(|option| known.updated.get(option.name).is_some()));
+        match self.send_control::<Defined>(deadline, queue, &alter).await {
+            Err(Error::Refused {
+                code: Code::Forbidden | Code::InvalidOption | Code::Unsupported,
+                ..
+            }) => Ok(()),
+            altered => altered.map(drop),
+        }
     }
 
     /// Stores a queue that was opened, or declared with these options. If the client knows it from

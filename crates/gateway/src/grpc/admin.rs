@@ -7,7 +7,7 @@ use crate::queues::{Queues, Refused};
 use crate::response::{Body, Source};
 use bytes::Bytes;
 use http::Response;
-use ringway_jobs::definition::Patch;
+use ringway_jobs::definition::{Definition, Patch};
 use ringway_jobs::words::{Ask, Defined, from_json, to_json};
 use ringway_proto::{
     AckRequest, AlterRequest, DeclareRequest, DeclareResponse, DeleteRequest, ExtendRequest,
@@ -15,9 +15,9 @@ use ringway_proto::{
     PurgeRequest, QueueDefinition, QueueOptions, ReadPayloadRequest, RedriveRequest,
     RedriveResponse, RemovedResponse, Settlement, StatRequest, StatResponse,
 };
-use ringway_protocol::QueueId;
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
 use ringway_protocol::request::{BACK_OFF, DEAD_LETTER};
+use ringway_protocol::{QueueId, QueueName};
 use tonic::Status;
 
 /// Answers a call.
@@ -28,13 +28,19 @@ pub async fn serve(
 ) -> Result<Response<Body>, Status> {
     Ok(match method {
         "Declare" => {
-            let DeclareRequest { queue, options, definition } = messages.only().await?;
+            let DeclareRequest { queue, options, definition, update } = messages.only().await?;
+            let is_whole = options.is_some();
             let patch = match (options, definition) {
                 (Some(_), Some(_)) => Err(Refused::option("set either options or definition"))?,
+                (Some(_), None) if update => Err(Refused::option("update needs definition"))?,
                 (Some(options), None) => patch_of(&definition_of(&options)?),
                 (None, definition) => patch_of(&definition.unwrap_or_default()),
             };
-            response(&DeclareResponse { created: queues.declare(&queue, patch).await? })
+            let created = queues.declare(&queue, patch.clone(), update).await?;
+            if is_whole && !created {
+                queues.declare_with_id(&queue, Some(completed(&queue, &patch)?)).await?;
+            }
+            response(&DeclareResponse { created })
         }
         "Alter" => {
             let AlterRequest { queue, definition } = messages.only().await?;
@@ -105,6 +111,15 @@ pub async fn serve(
 
 fn patch_of(definition: &QueueDefinition) -> Patch {
     from_json(&to_json(definition)).expect("both derive from one table")
+}
+
+/// Adds the defaults to a patch. The message of released clients stands for all options of a queue.
+fn completed(name: &str, patch: &Patch) -> Result<ringway_protocol::QueueOptions, Refused> {
+    let (name, mut defaults) = (QueueName::new(name)?, Definition::default());
+    if name.is_dead_letter() || name.dead_letter().is_none() {
+        defaults.options.deliveries_max = 0;
+    }
+    Ok(defaults.patched(patch).map_err(Refused::option)?.options)
 }
 
 async fn defined(queues: &Queues, name: &str, ask: &Ask) -> Result<Response<Body>, Refused> {

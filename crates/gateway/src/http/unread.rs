@@ -69,8 +69,11 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
         | Route::Find(_) => None,
         _ => return Ok(()),
     };
-    let is_read =
-        |name: &str| matches!(route, Route::Workflow(_, Flow::Cancel(_))) && is_same(name, "stop");
+    let is_read = |name: &str| match route {
+        Route::Workflow(_, Flow::Cancel(_)) => is_same(name, "stop"),
+        Route::Declare(_) | Route::Find(_) => is_same(name, "update"),
+        _ => false,
+    };
     if let Some(name) =
         names.find(|name| !is_read(name)).filter(|_| !matches!(route, Route::Control(..)))
     {

@@ -135,10 +135,7 @@ pub async fn respond(
             }
             _ => Ask::Show(id),
         },
-        Action::Cancel(id) => {
-            let stop = option(query, "stop").map_or(Ok(false), |value| is_on(&value))?;
-            Ask::Cancel(Cancel { id, stop })
-        }
+        Action::Cancel(id) => Ask::Cancel(Cancel { id, stop: switch(query, "stop")? }),
         Action::Signal(id, step) => Ask::Signal(Step::new(id, step, body)),
         Action::Complete(id, step) => Ask::Complete(Step::new(id, step, body)),
         Action::Retry(id, step) => Ask::Retry(Retry { id, step }),
@@ -171,6 +168,11 @@ async fn definition(queues: &Queues, name: &str) -> Result<Response<Body>, Probl
 fn option(query: &str, wanted: &str) -> Option<String> {
     let query = query.replace('+', "%20");
     text::pairs(&query).find(|(name, _)| is_same(name, wanted)).map(|(_, value)| value.into_owned())
+}
+
+/// Reads a switch of a query, which is off if it is not there.
+pub fn switch(query: &str, name: &str) -> Result<bool, Problem> {
+    option(query, name).map_or(Ok(false), |value| is_on(&value))
 }
 
 /// Reads a switch, which is on if it has no value.

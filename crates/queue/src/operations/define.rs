@@ -3,7 +3,9 @@
 //! A definition is checked as a whole before anything changes. Its changes are recorded in one
 //! turn, so they are in one entry of the log, and a crash keeps all of them or none.
 
-use ringway_jobs::definition::{Definition, Features, Patch, UNLIMITED, lift_default_limits};
+use ringway_jobs::definition::{
+    Definition, Features, OPTIONS, Patch, UNLIMITED, lift_default_limits,
+};
 use ringway_jobs::interval_ns;
 use ringway_jobs::words::{Controls, from_json, to_json};
 use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
@@ -11,7 +13,7 @@ use ringway_workflows::{Refused, SUFFIX};
 
 use crate::clock::Now;
 use crate::log::changes::{Change, UNFIT};
-use crate::state::catalog::{OTHER_OPTIONS, before_lift, defaults_for, fit};
+use crate::state::catalog::{before_lift, defaults_for, fit};
 use crate::state::features::{JSON_BYTES_MAX, TOO_LONG};
 use crate::store::Store;
 
@@ -34,6 +36,7 @@ impl Store {
     }
 
     /// Returns the definition that a queue has after a declaration, without changing anything.
+    /// Of an existing queue, only the options that the patch names have to match.
     pub fn resolve_declaration(
         &self,
         name: &QueueName,
@@ -43,19 +46,22 @@ impl Store {
         let Ok(id) = self.open(name.as_str()) else { return self.resolve(name, &defaults, patch) };
         let old = self.definition_of(id)?;
         let new = self.resolve(name, &old, patch)?;
-        let given = patch.only(|option| !option.is_feature());
-        let olds = [old.options, before_lift(self.catalog.get(id)?)];
-        let leads_to_old = |base: QueueOptions| {
-            let base = Definition::plain(QueueOptions { level: old.options.level, ..base });
-            self.resolve(name, &base, &given).is_ok_and(|it| olds.contains(&it.options))
-        };
-        // Released clients complete a declaration with the defaults of the protocol.
-        let released = QueueOptions { dedup_ms: 0, ..defaults_for(name, QueueOptions::default()) };
-        if given.is_empty() || leads_to_old(defaults.options) || leads_to_old(released) {
-            Ok(new)
-        } else {
-            Err(OTHER_OPTIONS.into())
+        let unlifted = Definition::plain(before_lift(self.catalog.get(id)?));
+        let named = OPTIONS.iter().filter(|it| !it.is_feature() && patch.get(it.name).is_some());
+        let differences = Vec::from_iter(
+            named
+                .filter(|it| ![it.of(&old), it.of(&unlifted)].contains(&it.of(&new)))
+                .map(|it| format!("{} {} instead of {}", it.name, it.of(&old), it.of(&new))),
+        );
+        if differences.is_empty() {
+            return Ok(new);
         }
+        let sentence = format!(
+            "the queue exists with {}: declare it with the same options, or let the declaration \
+             update them",
+            differences.join(", ")
+        );
+        Err(Refused { code: Code::Conflict, sentence })
     }
 
     /// Returns a definition with the values of a patch, if a queue with this name can have it.

@@ -36,7 +36,7 @@ pub(crate) fn before_lift(&Queue { options, has_chosen_limits, .. }: &Queue) -> 
     if is_lifted { QueueOptions { messages_max, bytes_max, ..options } } else { options }
 }
 
-pub(crate) const OTHER_OPTIONS: Rejection = Rejection::new(
+const OTHER_OPTIONS: Rejection = Rejection::new(
     Code::Conflict,
     "the queue exists with other options: declare it with the same options, or alter it",
 );

@@ -118,15 +118,18 @@ class Client:
         """
         return self.carrier.engine.watch(watcher)
 
-    def declare(self, name: str, **options: Unpack[OptionValues]) -> Queue:
-        """Creates a queue, or finds it with equal options; without options, with any.
+    def declare(
+        self, name: str, *, update: bool = False, **options: Unpack[OptionValues]
+    ) -> Queue:
+        """Creates a queue, or finds it. A new queue has the server's defaults for the options that
+        are not given; see docs/options.md.
 
-        Options that are not given have the server's defaults; see docs/options.md.
-        :class:`ringway.Conflict` if the queue has different options, apart from the
-        :class:`ringway.Controls` among the arguments, which are set.
+        :class:`ringway.Conflict` if the queue has another value for a given option, unless
+        ``update`` changes it. The :class:`ringway.Controls` among the arguments are always set.
         """
         queue = Queue(self, arguments.name(name), True, None)
-        queue.declare(patch_of(options))
+        declare = queue.declare_or_update if arguments.switch(update, "update") else queue.declare
+        declare(patch_of(options))
         return queue
 
     def open(self, name: str) -> Queue:

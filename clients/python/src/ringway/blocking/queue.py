@@ -52,6 +52,7 @@ from ringway.errors import (
     Fate,
     Forbidden,
     InvalidArgument,
+    InvalidOption,
     NoSuchQueue,
     RingwayError,
     TooLarge,
@@ -110,6 +111,8 @@ class Queue(Source, Scheduled):
         self._was_found = False
         self._dataset: int | None = None
         self._options = options
+        self._updated: dict[str, Any] = {}
+        """The options that replace those of another program after a restart."""
         self._controls: dict[str, Any] = {}
         self._place: _Place | None = None
         self._spreading = Spreading()
@@ -419,9 +422,19 @@ class Queue(Source, Scheduled):
         self.find()
         self.configure(only(patch, features=True))
 
+    def declare_or_update(self, patch: dict[str, Any]) -> None:
+        """Like :meth:`declare`, but changes the given options if the queue has other values."""
+        try:
+            self.declare(patch)
+        except Conflict:
+            self.declare({})
+            self.alter(**values_of(patch))
+        self._updated = only(patch, features=False)
+
     def _remember(self, patch: dict[str, Any], result: dict[str, Any]) -> None:
         """Keeps the result of a patch for a server that loses its queues."""
         if only(patch, features=False):
+            self._updated = {name: patch.get(name, it) for name, it in self._updated.items()}
             level = patch.get("level", self._options.level if self._options else None)
             self._options = options_of(values_of(only(result, features=False)) | {"level": level})
         if controls := only(patch, features=True):
@@ -500,6 +513,10 @@ class Queue(Source, Scheduled):
                 # After a restart another program has declared it with other options.
                 request = requests.open_queue(self.name, partition)
                 number = self._carrier.call(request, deadline)
+                if self._updated:
+                    with suppress(Forbidden, InvalidOption, Unsupported):
+                        alter = requests.patch(number, "alter", self._updated)
+                        self._carrier.call(alter, deadline)
             place, dataset = _Place(number, losses), self._carrier.engine.dataset
             for restore in list(self._restored.values()):
                 # The group exists with other flags, or only another user may set the controls.

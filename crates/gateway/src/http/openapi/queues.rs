@@ -19,13 +19,15 @@ pub fn endpoints() -> Vec<Endpoint> {
         .property("limit", limit.about("Most queues of a page."))
         .property("cursor", cursor());
     let declared = || object().field("queue", text()).field("created", boolean());
+    let update = boolean().about("Changes the given options if the queue has other values.");
     vec![
         endpoint("list", "GET /v1/queues")
             .summary("The queues, page by page")
             .query(selection)
             .ok("A page, which may be short.", named("Page")),
         endpoint("declare", "PUT /v1/queues/{queue}")
-            .summary("Make a queue, or find it with the same options")
+            .summary("Make a queue, or find it with the options that are given")
+            .query(object().property("update", update))
             .body(optional_json(named("Options")))
             .ok("It was there.", declared())
             .created("It was made.", declared()),

@@ -43,7 +43,7 @@ fn wanted(queue: &str, messages_max: u32, wait_ms: u32) -> TakeRequest {
 }
 
 async fn declare(queues: &mut Queues, queue: &str, options: Option<QueueOptions>) -> bool {
-    let request = DeclareRequest { queue: queue.to_owned(), options, definition: None };
+    let request = DeclareRequest { queue: queue.to_owned(), options, ..Default::default() };
     queues.declare(request).await.expect("declared").into_inner().created
 }
 
@@ -256,11 +256,11 @@ fn refusals_have_their_status_and_say_when_to_try_again() {
         let options = Some(QueueOptions { messages_max: Some(1), ..QueueOptions::default() });
         let queue = "jobs".to_owned();
         queues
-            .declare(DeclareRequest { queue: queue.clone(), options, definition: None })
+            .declare(DeclareRequest { queue: queue.clone(), options, ..Default::default() })
             .await
             .expect("declared");
         let other =
-            DeclareRequest { queue, options: Some(QueueOptions::default()), definition: None };
+            DeclareRequest { queue, options: Some(QueueOptions::default()), ..Default::default() };
         assert_eq!(code(queues.declare(other).await), Code::AlreadyExists);
         assert_eq!(code(ingest.ingest(batch("jobs", &[])).await), Code::InvalidArgument);
         ingest.ingest(batch("jobs", &["x"])).await.expect("there is room for one");
