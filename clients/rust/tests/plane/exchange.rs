@@ -15,6 +15,7 @@ use ringway_protocol::frame::{self, HEADER_BYTES, Header, Kind};
 use ringway_protocol::reply;
 
 use crate::support::{Behaviour, Responder, welcome};
+use crate::waiting::until;
 
 fn client(responder: &Responder) -> Client {
     Client::connect(&responder.address, &Options::default()).expect("the stand-in listens")
@@ -343,11 +344,14 @@ fn each_shard_is_reached_at_its_own_address_and_again_after_it_closed() {
     for (behaviour, connections) in [(own.clone(), 3), (one_address, 1)] {
         let responder = Responder::start(behaviour);
         let client = client(&responder);
-        for number in 0..20 {
-            let name = format!("queue-{number}");
-            let queue = client.declare(&name, None).unwrap();
-            client.put(queue, &["x"]).unwrap();
-        }
+        // No request waits for the address of a shard.
+        until("each shard has its connection", || {
+            for number in 0..20 {
+                let queue = client.declare(&format!("queue-{number}"), None).unwrap();
+                client.put(queue, &["x"]).unwrap();
+            }
+            responder.accepted.load(Ordering::Relaxed) >= connections
+        });
         assert_eq!(client.list("").unwrap().len(), 20);
         assert_eq!(responder.accepted.load(Ordering::Relaxed), connections);
     }
