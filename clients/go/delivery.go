@@ -27,6 +27,8 @@ type Delivery struct {
 	isRecycled bool
 	// pushed is when a subscription has received it.
 	pushed time.Time
+	// mayBeLost is true if its pool was silent for so long that another one may have it by now.
+	mayBeLost bool
 }
 
 // Settlement counts the messages that a request has named. A request without an error may still

@@ -33,6 +33,8 @@ type feed struct {
 	err                error
 	// isOver is true if the server has no subscription for the feed any more.
 	isOver bool
+	// alive is when the last request was sent that is known to have reached the server in time.
+	alive time.Time
 }
 
 // feedSettings are the fields of a subscribe.
@@ -79,8 +81,12 @@ func (q *Queue) openSharedFeed(
 // subscribe returns the feed, or closes it.
 func (f *feed) subscribe(ctx context.Context, group uint32, s feedSettings) (*feed, error) {
 	f.capacity, f.confirmed, f.arrived = s.creditMax, make(chan struct{}), make(chan struct{}, 1)
+	if s.isPool && !f.conn.greeting.HasIdentity() {
+		s.lease = oldPoolLease
+	}
 	fields := wire.NewBody(f.queueID).U32(group).U32(uint32(s.credit)).U32(f.creditBytes()).
 		U32(0).U32(millis32(s.lease)).Zeros(12)
+	f.alive = time.Now()
 	var err error
 	f.request, err = f.conn.enqueue(ctx, &request{kind: wire.Subscribe, body: fields}, f.receive)
 	if err != nil {
@@ -124,6 +130,7 @@ func (f *feed) receive(frame reply) {
 			return
 		}
 		d.pushed = time.Now()
+		d.mayBeLost = d.pushed.Sub(f.alive) > frozenAfter
 		f.inbox, f.messages = append(f.inbox, d), f.messages+len(d.Messages)
 		// The server exceeds the credit only if the leases of the oldest messages have ended.
 		for f.messages > f.capacity && len(f.inbox) > 1 {
@@ -177,6 +184,19 @@ func (f *feed) setCredit(ctx context.Context, messages int) error {
 	fields := f.fields().U32(uint32(messages)).U32(f.creditBytes())
 	_, err := f.conn.roundTrip(ctx, &request{kind: wire.Credit, body: fields})
 	return err
+}
+
+// showLife keeps the server from taking a pool for frozen. It does not wait for the reply.
+func (f *feed) showLife(ctx context.Context) {
+	sent := time.Now()
+	// After an error the feed ends with its connection, or the next call tries again.
+	f.conn.send(ctx, &request{kind: wire.Ping, impatient: true}, func(answer reply) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if answer.err == nil {
+			f.alive = sent
+		}
+	})
 }
 
 // unsubscribe closes the feed, and returns how many messages have returned to the queue.

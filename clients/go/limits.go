@@ -127,9 +127,17 @@ const (
 	// How long outcomes are still offered to the server after a drain has timed out.
 	settleTimeout = 5 * time.Second
 
-	// This lease time tells the server that a subscription is that of a pool.
-	poolLease      = 43_199_999 * time.Millisecond
+	// How long a handler may take to return after the time limit of its job.
+	timeoutGrace = time.Second
+
+	// This lease time tells the server that a subscription is that of a pool whose jobs share a
+	// process, and which shows that it is alive. A server before version 6 knows only the second.
+	poolLease      = 43_199_997 * time.Millisecond
+	oldPoolLease   = 43_199_999 * time.Millisecond
 	poolRenewEvery = time.Hour
+	// How often a pool shows that, and after how long a pause the server may have given it up.
+	showLifeEvery = time.Second
+	frozenAfter   = 4 * time.Second
 	// The lease of a job whose subscription has ended, and how often it is renewed.
 	detachedLease      = 10 * time.Second
 	detachedRenewEvery = 2 * time.Second

@@ -15,6 +15,8 @@ const (
 	headerTask        = "ringway-task"
 	headerSession     = "ringway-session"
 	headerAttempts    = "ringway-attempts"
+	headerTimeout     = "ringway-timeout"
+	headerOnFailure   = "ringway-on-failure"
 	headerReplyTo     = "ringway-reply-to"
 	headerCorrelation = "ringway-correlation"
 	headerParts       = "ringway-parts"
@@ -131,6 +133,21 @@ func AttemptsMax(attempts int) PutOption {
 	}
 	return label(headerAttempts, strconv.Itoa(attempts))
 }
+
+// Timeout limits the time of each attempt of this job, whatever the limit of its pool is.
+func Timeout(d time.Duration) PutOption {
+	return func(m *Message) {
+		if err := checkUnit("the time limit", d); err != nil {
+			m.err = err
+		} else if d != 0 {
+			m.header(headerTimeout, strconv.FormatInt(millis(d), 10))
+		}
+	}
+}
+
+// OnFailure names a task. If this job fails for good, even with its process, the server puts a job
+// for that task into the same queue. [Record.FailedJob] reads it.
+func OnFailure(task string) PutOption { return label(headerOnFailure, task) }
 
 func label(name, value string) PutOption {
 	return func(m *Message) {

@@ -29,12 +29,18 @@ func Postpone(delay time.Duration) error {
 	return &verdict{delay: delay, delayMS: millis32(delay), postpones: true}
 }
 
+// Refuse returns an error for a handler whose pool cannot run the job, for example because it does
+// not know its task. The job goes to another pool, and has used no attempt. If all pools refuse it,
+// it fails with this error, and its retries apply.
+func Refuse(err error) error { return &verdict{cause: err, delayMS: delayBackoff, refuses: true} }
+
 // verdict is an error that says when its job runs again.
 type verdict struct {
 	cause     error
 	delay     time.Duration
 	delayMS   uint32
 	postpones bool
+	refuses   bool
 }
 
 func (v *verdict) Unwrap() error { return v.cause }
@@ -45,6 +51,8 @@ func (v *verdict) Error() string {
 		return v.cause.Error()
 	case v.postpones:
 		return "the job was postponed"
+	case v.refuses:
+		return "no pool can run the job"
 	case v.delayMS == delayNever:
 		return "the job was rejected"
 	}
@@ -86,6 +94,8 @@ type outcome struct {
 	text                   []byte
 	traceback              string
 	delayMS, deliveriesMax uint32
+	// isRefusal is true for a failure that counts only if no other pool can run the job.
+	isRefusal bool
 }
 
 // newOutcome takes the traceback from the format %+v, where errors usually have their stack.
@@ -97,7 +107,7 @@ func newOutcome(result []byte, failure error) outcome {
 	text := fmt.Sprint(failure)
 	o := outcome{kind: outcomeFailed, text: []byte(shortText(text))}
 	if v := (*verdict)(nil); errors.As(failure, &v) {
-		if o.delayMS = v.delayMS; v.postpones {
+		if o.delayMS, o.isRefusal = v.delayMS, v.refuses; v.postpones {
 			o.kind = outcomePostponed
 		}
 		if failure == error(v) && v.cause != nil {
@@ -135,6 +145,16 @@ func (d *Delivery) finish(ctx context.Context, index int, o outcome) (Settlement
 	if len(o.text) > resultBytesMax {
 		return Settlement{}, refusal(ErrTooLarge, "the result has %d bytes, and may have %d for a "+
 			"call and %d otherwise", len(o.text), resultBytesMax, payloadBytesMax)
+	}
+	if o.isRefusal {
+		var passed string
+		switch err := d.control(ctx, "refuse", object{"index": index}, &passed); {
+		case refusedWith(err, ErrUnsupported, ErrInvalidOption): // an older server lets it fail
+		case err != nil:
+			return Settlement{}, err
+		case passed == "returned":
+			return Settlement{Settled: 1}, nil
+		}
 	}
 	if o.kind != outcomePostponed {
 		return d.settle(ctx, wire.Finish, o.fields(d, span{index, 1}))

@@ -56,6 +56,8 @@ type pool struct {
 	workers      []worker
 	// idle has the numbers of the workers without a job. A handler runs only with one of them.
 	idle []int
+	// abandoned counts the handlers that still run although their jobs have failed for lack of time.
+	abandoned int
 	// vacated exists if runs wait for a worker, and is closed when one becomes idle.
 	vacated chan struct{}
 	// unstored counts the outcomes that were given up at the end.
@@ -220,7 +222,7 @@ func (p *pool) acceptAll(f *feed) error {
 func (p *pool) credit() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	credit, held, heldBytes := len(p.workers), 0, 0
+	credit, held, heldBytes := len(p.workers)-p.abandoned, 0, 0
 	for _, r := range p.runs {
 		attached := r.lease.feed == p.feed
 		if r.stage == stageHeld {
@@ -235,6 +237,15 @@ func (p *pool) credit() int {
 		}
 	}
 	return max(credit, 0)
+}
+
+// showLifeRegularly sends the requests without which the server takes the jobs of a pool away.
+func (p *pool) showLifeRegularly() {
+	for sleep(p.alive, showLifeEvery) == nil {
+		if f, _ := p.state(); f != nil {
+			f.showLife(p.alive)
+		}
+	}
 }
 
 // detach closes a feed. After a restart or a failover, the leases of its jobs are valid for a few

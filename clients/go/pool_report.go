@@ -16,13 +16,13 @@ type worker struct {
 	jobs, done, errors uint64
 }
 
-func (w *worker) note(kind uint8) {
+func (w *worker) note(o outcome) {
 	w.run = nil
 	w.jobs++
-	switch kind {
-	case outcomeDone:
+	switch {
+	case o.kind == outcomeDone:
 		w.done++
-	case outcomeFailed:
+	case o.kind == outcomeFailed && !o.isRefusal:
 		w.errors++
 	}
 }

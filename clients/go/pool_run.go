@@ -1,11 +1,13 @@
 package ringway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"strconv"
 	"time"
 
 	"ringway/internal/wire"
@@ -31,7 +33,9 @@ type run struct {
 	key string
 	// attemptsMax is the limit of the pool, or 0 if the job has its own.
 	attemptsMax int
-	hasCaller   bool
+	// timeout is the time limit of the job or of the pool, or 0.
+	timeout   time.Duration
+	hasCaller bool
 	// first is the lease with which it has arrived. It and job are allocated with the run.
 	first lease
 	job   Job
@@ -51,6 +55,8 @@ type run struct {
 	since   time.Time
 	cancel  context.CancelCauseFunc
 	outcome outcome
+	// isAbandoned is true if its failure was reported while its handler still ran.
+	isAbandoned bool
 	// ended exists if other runs may wait for the handler, and is closed when that has returned.
 	ended chan struct{}
 }
@@ -87,7 +93,7 @@ func (p *pool) newRun(f *feed, d *Delivery, index int) *run {
 	r := &run{pool: p, id: identity{d.queueID, m.Sequence}, worker: -1}
 	r.first = lease{delivery: d, index: index, feed: f, renewed: d.pushed}
 	r.lease, r.job = &r.first, Job{Record: *m, run: r}
-	r.attemptsMax = p.settings.attemptsMax
+	r.attemptsMax, r.timeout = p.settings.attemptsMax, p.settings.timeout
 	r.mayBeLast = r.attemptsMax == 1 || p.queue.found.Load().DeliveriesMax == 1
 	if m.more != nil {
 		if r.key = m.Key(); r.key == "" {
@@ -95,6 +101,10 @@ func (p *pool) newRun(f *feed, d *Delivery, index int) *run {
 		}
 		if limit, own := m.lookUp(headerAttempts); own {
 			r.attemptsMax, r.mayBeLast = 0, len(limit) != 1 || limit[0] == '1'
+		}
+		if text, own := m.lookUp(headerTimeout); own {
+			ms, _ := strconv.ParseUint(string(text), 10, 32) // the server has checked it
+			r.timeout = cmp.Or(time.Duration(ms)*time.Millisecond, r.timeout)
 		}
 		_, r.hasCaller = m.lookUp(headerReplyTo)
 	}
@@ -194,6 +204,12 @@ var errGoexit = errors.New("the handler has called runtime.Goexit")
 
 // handle runs the handler, and concludes the job however that ends.
 func (r *run) handle(ctx context.Context) {
+	if r.timeout > 0 {
+		var stop context.CancelFunc
+		ctx, stop = context.WithTimeoutCause(ctx, r.timeout, ErrJobTimeout)
+		defer stop()
+		defer time.AfterFunc(r.timeout+timeoutGrace, r.abandon).Stop()
+	}
 	failure := errGoexit
 	defer func() {
 		if value := recover(); value != nil {
@@ -212,7 +228,7 @@ func (r *run) outcomeOf(ctx context.Context, failure error) outcome {
 		return newOutcome(r.job.result, nil)
 	}
 	cause := context.Cause(ctx)
-	if cause != nil && errors.Is(failure, context.Canceled) {
+	if cause != nil && errors.Is(failure, ctx.Err()) {
 		failure = fmt.Errorf("%w: %w", cause, failure)
 	}
 	o := newOutcome(nil, failure)
@@ -299,7 +315,7 @@ func (r *run) vacateLocked() {
 func (r *run) needsConsentLocked() bool {
 	p, held := r.pool, &r.first
 	return r.mayBeLast || held.feed != p.feed || isClosed(held.feed.conn.closed) ||
-		!p.announced[wire.PartitionOf(held.delivery.lease)]
+		held.delivery.mayBeLost || !p.announced[wire.PartitionOf(held.delivery.lease)]
 }
 
 // begin returns true if the job may begin.
@@ -376,17 +392,48 @@ func (r *run) conclude(o outcome) {
 	if r.cancel != nil { // only this goroutine changes it
 		r.cancel(nil)
 	}
-	if o.kind == outcomeFailed {
-		o.deliveriesMax = uint32(r.attemptsMax)
+	if o.kind == outcomeFailed && !o.isRefusal {
 		p.complain("ringway: a job has failed", "sequence", r.id.sequence, "error", string(o.text))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r.stage, r.outcome, r.cancel = stageSettling, o, nil
-	if r.worker >= 0 {
-		p.workers[r.worker].note(o.kind)
+	if r.cancel = nil; r.worker >= 0 {
+		p.workers[r.worker].note(o)
 		r.vacateLocked()
 	}
+	if r.isAbandoned {
+		p.abandoned--
+		signal(p.changed)
+		return
+	}
+	r.endLocked(o)
+}
+
+// abandon lets a job fail whose handler has ignored the end of its time.
+func (r *run) abandon() {
+	p := r.pool
+	p.mu.Lock()
+	runs := r.stage == stageRunning
+	if runs {
+		r.isAbandoned = true
+		p.abandoned++
+		signal(p.changed)
+		r.endLocked(newOutcome(nil, fmt.Errorf("%w of %v", ErrJobTimeout, r.timeout)))
+	}
+	p.mu.Unlock()
+	if runs {
+		p.complain("ringway: a handler ignores its time limit, and keeps a worker busy",
+			"sequence", r.id.sequence)
+	}
+}
+
+// endLocked frees the key of a run, and has its outcome sent.
+func (r *run) endLocked(o outcome) {
+	p := r.pool
+	if o.kind == outcomeFailed {
+		o.deliveriesMax = uint32(r.attemptsMax)
+	}
+	r.stage, r.outcome = stageSettling, o
 	if r.ended != nil {
 		close(r.ended)
 		if p.detachedKeys[r.key] == r {

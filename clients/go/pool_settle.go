@@ -142,7 +142,8 @@ func (p *pool) settleEachLocked(endings []ending) {
 // offerLocked has the outcome of a run sent. Until the reply, that outcome does not change.
 func (r *run) offerLocked() {
 	p, o := r.pool, &r.outcome
-	if o.kind == outcomePostponed || len(o.text) > resultBytesMax || p.alive.Err() != nil {
+	needsControl := o.kind == outcomePostponed || o.isRefusal
+	if needsControl || len(o.text) > resultBytesMax || p.alive.Err() != nil {
 		p.spawn(r.settle)
 		return
 	}

@@ -11,13 +11,15 @@ import (
 var (
 	// ErrJobCancelled says that the job was cancelled, or that its workflow has stopped it.
 	ErrJobCancelled = errors.New("ringway: the job was cancelled")
+	// ErrJobTimeout says that the job has exceeded its [Timeout], or the [WorkTimeout].
+	ErrJobTimeout = errors.New("ringway: the job took longer than its time limit")
 	// ErrDrainTimeout says that the job has not ended within the time of [DrainTimeout].
 	ErrDrainTimeout = errors.New("ringway: the job has not ended before the drain timeout")
 )
 
 // Handler does a job. Returning nil completes it. After an error or a panic the job runs again
-// later, and after its last attempt it becomes a dead letter. [Reject], [RetryAfter] and
-// [Postpone] choose otherwise.
+// later, and after its last attempt it becomes a dead letter. [Reject], [RetryAfter],
+// [Postpone] and [Refuse] choose otherwise.
 type Handler func(ctx context.Context, job *Job) error
 
 // Job is one run of a message in a [Handler].
@@ -55,6 +57,7 @@ type WorkOption func(*workSettings)
 type workSettings struct {
 	group        string
 	attemptsMax  int
+	timeout      time.Duration
 	drainTimeout time.Duration
 }
 
@@ -63,6 +66,11 @@ func WorkGroup(name string) WorkOption { return func(s *workSettings) { s.group 
 
 // WorkAttemptsMax replaces the queue's limit of deliveries, for jobs without [AttemptsMax].
 func WorkAttemptsMax(n int) WorkOption { return func(s *workSettings) { s.attemptsMax = n } }
+
+// WorkTimeout limits the time of an attempt, for jobs without a [Timeout]. The context of the
+// handler has this deadline. If the handler has not returned a second after it, the job fails and
+// frees its key. The handler keeps its place in the concurrency until it returns.
+func WorkTimeout(d time.Duration) WorkOption { return func(s *workSettings) { s.timeout = d } }
 
 // DrainTimeout sets how long running jobs may continue after the context of [Queue.Work] has ended.
 // The default is 30 s.
@@ -74,8 +82,8 @@ func DrainTimeout(d time.Duration) WorkOption {
 // It needs only the permission to take. It waits for its server, its queue and its group. It does
 // not create the queue: [Client.Declare] does that.
 //
-// A job may take any time, and continues through a restart or a failover of the server. Within one
-// call of Work, a job never overlaps itself or another job of its key or session. A goroutine runs
+// A job continues through a restart or a failover of the server. Within one call of Work and its
+// time limit, a job never overlaps itself or another job of its key or session. A goroutine runs
 // many jobs, so a handler has to undo [runtime.LockOSThread] before it returns.
 //
 // The context of a handler has the values of ctx, but does not end with it. When ctx ends, Work
@@ -103,11 +111,15 @@ func (q *Queue) Work(
 	if err := checkUnit("the drain timeout", settings.drainTimeout); err != nil {
 		return err
 	}
+	if err := checkUnit("the time limit", settings.timeout); err != nil {
+		return err
+	}
 	p := newPool(ctx, q, concurrency, handler, settings)
 	defer p.close()
 	p.spawn(p.sendOutcomes)
 	p.spawn(p.watchCancellations)
 	p.spawn(p.reportRegularly)
+	p.spawn(p.showLifeRegularly)
 	if err := p.consume(); err != nil {
 		return err
 	}

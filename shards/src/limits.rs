@@ -369,6 +369,10 @@ pub const GREETING_MS: u64 = 2_000;
 pub const FRAME_MS: u64 = 10_000;
 /// Milliseconds of silence after which a peer is probed. Its connection ends after twice this time.
 pub const HEARTBEAT_MS: u64 = 15_000;
+/// A pool is frozen after so many looks without a request, which together take two heartbeats.
+pub(crate) const POOL_SILENT_LOOKS: u8 = 4;
+/// Milliseconds between two such looks at least. Pools send a request each second.
+pub(crate) const POOL_LOOK_MS_MIN: u64 = 1_500;
 /// Milliseconds that a drain may take.
 pub const DRAIN_MS: u64 = 30_000;
 

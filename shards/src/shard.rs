@@ -12,6 +12,7 @@ mod driving;
 mod growth;
 mod handoffs;
 mod history;
+mod liveness;
 mod loading;
 mod memory;
 mod parts;

@@ -76,6 +76,7 @@ operations! {
     Ask::Summary {} => "summary", ANY, AGAIN, None;
     Ask::Begin(_) => "begin", TAKE, AGAIN, None;
     Ask::Postpone(_) => "postpone", TAKE, AGAIN, None;
+    Ask::Refuse(_) => "refuse", TAKE, AGAIN, None;
     Ask::Queue(OfQueue::Definition {}) => "queue.definition", ANY, AGAIN, None;
     Ask::Queue(OfQueue::Define(_)) => "queue.define", ADMIN, ONCE, Some("define");
     Ask::Queue(OfQueue::Create(..)) => "queue.create", ADMIN, ONCE, Some("create");

@@ -71,6 +71,8 @@ pub enum Ask {
     /// Lets a leased job run again later, without using an attempt. Reply: false if its lease has
     /// ended.
     Postpone(Postpone),
+    /// Tells the server that a pool cannot run a leased job. Reply: [`Passed`].
+    Refuse(Refuse),
     /// Shows what uses memory and disk. The first request goes to [`FIRST_PARTITION`].
     /// Reply: [`Usage`](crate::usage::Usage).
     Usage(crate::usage::Start),
@@ -80,9 +82,9 @@ impl Ask {
     /// Returns the lease of a request about a leased job.
     pub fn lease(&self) -> Option<u64> {
         match self {
-            Self::Begin(Begin { lease, .. }) | Self::Postpone(Postpone { lease, .. }) => {
-                Some(*lease)
-            }
+            Self::Begin(Begin { lease, .. })
+            | Self::Postpone(Postpone { lease, .. })
+            | Self::Refuse(Refuse { lease, .. }) => Some(*lease),
             _ => None,
         }
     }
@@ -133,6 +135,58 @@ pub struct Postpone {
     pub index: u32,
     /// Milliseconds until it is ready again.
     pub delay_ms: u32,
+}
+
+/// A leased job that its pool cannot run.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Refuse {
+    /// Its lease.
+    pub lease: u64,
+    /// Its index in the delivery.
+    pub index: u32,
+}
+
+/// What has become of a job that a pool cannot run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Passed {
+    /// It goes to another pool, and has used no attempt.
+    Returned,
+    /// Its lease had ended.
+    Stale,
+    /// All pools have refused it. It is still leased: report its failure.
+    Last,
+}
+
+/// The payload of the job that follows a final failure.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FailureCall {
+    /// The task that the failed job has named.
+    pub task: String,
+    /// Its only argument.
+    pub args: [FailedJob; 1],
+}
+
+/// A job that has failed for good.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FailedJob {
+    /// The name of its queue.
+    pub queue: String,
+    /// Its id, if it has one.
+    pub id: Option<String>,
+    /// Its task, if it names one.
+    pub task: Option<String>,
+    /// How often it has run.
+    pub attempts: u32,
+    /// Its last error.
+    pub error: String,
+    /// Its payload, unless that is too long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload: Option<String>,
+    /// The same if it is no text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload_base64: Option<String>,
 }
 
 /// Selects jobs.

@@ -53,7 +53,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ringway_client::pool::report::{note_sent, send};
-use ringway_client::pool::{Finder, LEASE, MAIN, PAUSE, Source, Watcher, is_wrong_setting};
+use ringway_client::pool::{
+    Finder, LEASE, MAIN, PAUSE, PoolKind, Source, Watcher, is_wrong_setting,
+};
 use ringway_client::tokio::Client;
 use ringway_client::{Code, Options};
 use ringway_command::connect::ServerArguments;
@@ -124,7 +126,7 @@ pub struct WorkArguments {
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
 
-    /// End a worker whose job takes longer
+    /// End a worker whose job takes longer, unless the job has its own time limit
     #[arg(long, value_name = "DURATION", value_parser = Span::within(1, LEASE.as_millis() as u64))]
     deadline: Option<Span>,
 
@@ -273,6 +275,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
             }
             None => Work::Program(arguments.command),
         },
+        group: arguments.group.clone(),
         deadline: arguments.deadline.map(|deadline| deadline.0),
         memory_max: arguments.memory_max.map(|size| size.0),
         deliveries_max: arguments.deliveries_max.unwrap_or_default(),
@@ -293,6 +296,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
         find: finder(its_client.clone(), true),
         queue: queue.clone(),
         group: arguments.group.clone(),
+        kind: PoolKind::Processes,
         number: MAIN,
         credit: credit.clone(),
         news: news.clone(),

@@ -138,7 +138,8 @@ impl Pool {
         };
         self.code.works |= !worker.is_outdated;
         self.crashes = 0;
-        let has_failed = outcome.as_ref().is_err_and(|error| !error.is_postponed);
+        let has_failed =
+            outcome.as_ref().is_err_and(|error| !error.is_postponed && !error.is_refused);
         worker.figures.done += u64::from(outcome.is_ok());
         worker.figures.errors += u64::from(has_failed && !job.is_cancelled);
         if worker.manner.get() == Manner::Repeating {
@@ -146,7 +147,7 @@ impl Pool {
         }
         match outcome {
             Ok(result) => self.settler.finish(job.claim, Ok(result)),
-            Err(error) if job.is_cancelled || error.is_postponed => self.fail(job, error),
+            Err(error) if job.is_cancelled || !has_failed => self.fail(job, error),
             Err(error) => self.note_error(job, error),
         }
         Ok(())

@@ -35,6 +35,7 @@ const LAST_RESULTS: Duration = Duration::from_secs(3);
 pub struct PoolOptions {
     pub workers: usize,
     pub work: Work,
+    pub group: Option<String>,
     pub deadline: Option<Duration>,
     pub memory_max: Option<u64>,
     /// The attempts of jobs without a limit of their own; 0 for those of the queue.
@@ -126,9 +127,9 @@ impl Pool {
         let consent = Consent::new(client.clone(), events.outlet(), options.workers);
         let mut pool = Self {
             workers: (0..options.workers).map(|_| Worker::new()).collect(),
+            settler: Settler::new(client.clone(), events.outlet(), options.group.as_deref()),
             options,
             attempts: Attempts { consent, task_limits: Default::default(), asking: Vec::new() },
-            settler: Settler::new(client.clone(), events.outlet()),
             credit: Credit::default(),
             code: Code::new(),
             guard: Guard::start()?,
@@ -178,6 +179,7 @@ impl Pool {
                 self.cancelled = cancelled;
                 self.stop_cancelled();
             }
+            News::Revoked(identity) => self.revoke(identity),
             News::Refused(error) => {
                 self.refusal = Some(error);
                 self.end();
@@ -261,7 +263,7 @@ impl Pool {
         self.credit.stop_prefetch();
         self.settler.give_back(lost.into_iter().map(|job| job.claim));
         let running = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
-        self.settler.detach(source, running.map(|job| &mut job.lease));
+        self.settler.detach(source, running.map(|job| &mut job.claim));
         self.has_detached = true;
     }
 

@@ -307,7 +307,8 @@ impl Pool {
             }
             return;
         };
-        let deadline = self.options.deadline.filter(|deadline| busy >= *deadline);
+        let own = worker.jobs.front().and_then(|job| job.own_timeout);
+        let deadline = own.or(self.options.deadline).filter(|deadline| busy >= *deadline);
         let is_overdue = worker.jobs.get(1).is_some_and(|job| now - job.arrived >= WAIT_MAX);
         if busy >= SLOW || deadline.is_some() || is_overdue {
             worker.slow_down();

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use ringway_client::pool::Identity;
+
 use super::family::signal_cancellation;
 use super::job::Job;
 use super::pool::Pool;
@@ -26,6 +28,13 @@ impl Pool {
         }
     }
 
+    /// Stops a running job that was cancelled after its subscription had ended.
+    pub fn revoke(&mut self, identity: Identity) {
+        let jobs = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
+        jobs.filter(|job| job.identity == identity).for_each(|job| job.is_cancelled = true);
+        self.stop_marked();
+    }
+
     /// Returns the cancelled jobs that have not begun, and signals the workers of those that have.
     /// A job can arrive after the news of its cancellation, so each look repeats this.
     pub fn stop_cancelled(&mut self) {
@@ -34,6 +43,10 @@ impl Pool {
         for job in jobs.chain(&mut self.waiting) {
             job.claim.is_cancelled |= job.claim.is_among(cancelled);
         }
+        self.stop_marked();
+    }
+
+    fn stop_marked(&mut self) {
         let is_cancelled = |job: &Job| job.is_cancelled;
         let (cancelled, rest): (Vec<_>, _) = self.waiting.drain(..).partition(is_cancelled);
         self.waiting = rest.into();

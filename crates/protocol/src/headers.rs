@@ -40,16 +40,24 @@ pub const OWNER: &str = "ringway-owner";
 /// The header with a job's own limit of attempts, which replaces those of its pool and queue.
 pub const ATTEMPTS: &str = "ringway-attempts";
 
+/// The header with the milliseconds that one attempt of a job may take. Its pool enforces that.
+pub const TIMEOUT: &str = "ringway-timeout";
+
+/// The header with the name of a task, for which the server puts a job if this one fails for good.
+pub const ON_FAILURE: &str = "ringway-on-failure";
+
 /// The header of a step that its workflow sends again if it fails, so it needs no dead letter.
 pub const REPEATS: &str = "ringway-repeats";
 
 /// The header of an error after which a workflow must not send the step again.
 pub const FINAL: &str = "ringway-final";
 
-pub(crate) const INVALID_ATTEMPTS: Rejection =
-    Rejection::new(Code::InvalidOption, "the header ringway-attempts is a whole number from 1");
+pub(crate) const INVALID_ATTEMPTS: Rejection = Rejection::new(
+    Code::InvalidOption,
+    "the header ringway-attempts is a whole number from 1, and so is ringway-timeout, in ms",
+);
 
-/// Reads the value of the header [`ATTEMPTS`].
+/// Reads the value of the header [`ATTEMPTS`] or [`TIMEOUT`].
 pub(crate) fn attempts_of(value: &[u8]) -> Option<u32> {
     str::from_utf8(value).ok()?.parse().ok().filter(|attempts| *attempts > 0)
 }
@@ -105,8 +113,8 @@ pub(crate) fn usual_header(header: &[u8]) -> Option<Tags> {
     }
     let (length, rest) = header.split_first()?;
     let name = rest.get(..usize::from(*length))?;
-    (is_label(name) && name != SESSION.as_bytes() && name != ATTEMPTS.as_bytes())
-        .then_some(Tags::HEADER)
+    let is_special = [SESSION, ATTEMPTS, TIMEOUT].iter().any(|it| it.as_bytes() == name);
+    (is_label(name) && !is_special).then_some(Tags::HEADER)
 }
 
 impl<'a> Record<'a> {
@@ -152,6 +160,11 @@ impl<'a> Record<'a> {
     /// The job's own limit of attempts.
     pub fn attempts_max(&self) -> Option<u32> {
         attempts_of(self.header(ATTEMPTS)?)
+    }
+
+    /// The milliseconds that one attempt of the job may take.
+    pub fn timeout_ms(&self) -> Option<u32> {
+        attempts_of(self.header(TIMEOUT)?)
     }
 
     /// The session to which the message belongs.

@@ -98,6 +98,37 @@ pub const LEASE_MS_MAX: u32 = 12 * 3600 * 1000;
 /// The lease with which a pool subscribes. It tells the server before the first delivery that the
 /// consumer reports which jobs begin. Earlier servers accept it, but would refuse a new field.
 pub const POOL_LEASE_MS: u32 = LEASE_MS_MAX - 1;
+
+/// What a pool tells the server with the lease of its subscription. An earlier server learns only
+/// from the first job that begins that the consumer is a pool.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum PoolKind {
+    /// It is alive as long as its connection is open.
+    Connected,
+    /// It shows that it is alive, and runs each job in a process of its own.
+    Processes,
+    /// It shows that it is alive, and its jobs share a process, so one of them can crash all.
+    SharedProcess,
+}
+
+impl PoolKind {
+    /// Returns the kind of a pool that subscribes with this lease.
+    pub fn of(lease_ms: u32) -> Option<Self> {
+        let all = [Self::Connected, Self::Processes, Self::SharedProcess];
+        all.into_iter().find(|kind| kind.lease_ms() == lease_ms)
+    }
+
+    /// Returns the lease with which such a pool subscribes.
+    pub const fn lease_ms(self) -> u32 {
+        POOL_LEASE_MS - self as u32
+    }
+
+    /// Returns true if the pool loses its jobs when its connection carries no requests.
+    pub fn is_renewed(self) -> bool {
+        self != Self::Connected
+    }
+}
 /// Longest wait that can be allowed, in milliseconds: one hour.
 pub const WAIT_MS_MAX: u32 = 3600 * 1000;
 /// Longest back-off, in milliseconds: one day.

@@ -22,8 +22,8 @@ use crate::trailer;
 
 pub use crate::attribute::{Attribute, Tags, Traits};
 pub use crate::headers::{
-    ATTEMPTS, CHOSEN, CORRELATION, FINAL, ID, OWNER, PART, PARTS, REPEATS, REPLY_TO, RESTRICTED,
-    RUN, SESSION, TASK, TENANT, check_label,
+    ATTEMPTS, CHOSEN, CORRELATION, FINAL, ID, ON_FAILURE, OWNER, PART, PARTS, REPEATS, REPLY_TO,
+    RESTRICTED, RUN, SESSION, TASK, TENANT, TIMEOUT, check_label,
 };
 
 /// Every record starts with this many bytes.
@@ -453,7 +453,9 @@ fn check_rare(word: u64, record: &[u8]) -> Result<Tags, Rejection> {
             Attribute::Header { name: ID | TENANT, value } if check_label(value).is_err() => {
                 Tags::INVALID_LABEL
             }
-            Attribute::Header { name: ATTEMPTS, value } if attempts_of(value).is_none() => {
+            Attribute::Header { name: ATTEMPTS | TIMEOUT, value }
+                if attempts_of(value).is_none() =>
+            {
                 Tags::INVALID_ATTEMPTS
             }
             Attribute::Header { name: ID, .. } => Tags::ID,
@@ -523,6 +525,7 @@ mod tests {
             header(TASK, b"mail"),
             header(SESSION, b"s"),
             header(ATTEMPTS, b"2"),
+            header(TIMEOUT, b"500"),
         ];
         let mut usual = 0;
         for (one, other) in attributes.iter().flat_map(|it| attributes.map(|other| (*it, other))) {

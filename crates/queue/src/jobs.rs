@@ -1,6 +1,7 @@
 //! What a store does for jobs, schedules, workflows and moves.
 
 pub(crate) mod attempts;
+pub(crate) mod failures;
 pub(crate) mod history;
 pub(crate) mod letters;
 pub(crate) mod limits;

@@ -157,3 +157,9 @@ pub const JOB_ERRORS_MAX: usize = 10;
 pub const SCHEDULES_PER_QUEUE_MAX: usize = 1_000_000;
 /// Nanoseconds that a message waits for the subscription of its session while that has no credit.
 pub const SESSION_WAIT_NS: u64 = 1_000_000_000;
+/// Nanoseconds that a job which one pool has refused waits for another one, before a pool is chosen
+/// again. Each choice records two changes.
+pub(crate) const REFUSED_WAIT_NS: u64 = 10_000_000_000;
+/// Refusals of pools that a partition remembers at least, and for how long after their last use.
+pub(crate) const REFUSALS_MAX: usize = 32_768;
+pub(crate) const REFUSALS_KEPT_NS: u64 = 2 * REFUSED_WAIT_NS;

@@ -18,6 +18,7 @@ pub(crate) mod placements;
 pub(crate) mod purges;
 pub(crate) mod queue;
 pub(crate) mod quota;
+pub(crate) mod refusals;
 pub(crate) mod reserve;
 pub(crate) mod schedule;
 pub(crate) mod selection;

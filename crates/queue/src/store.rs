@@ -21,6 +21,7 @@ use crate::state::leases::{Cuts, Leases};
 use crate::state::placements::SharedScratch;
 use crate::state::purges::Purge;
 use crate::state::quota::Uses;
+use crate::state::refusals::Refusals;
 use crate::state::reserve::Rationed;
 use crate::state::schedule::Schedule;
 use crate::state::selection::Selection;
@@ -71,6 +72,9 @@ pub struct Store {
     pub(crate) due_moves: VecDeque<QueueId>,
     pub(crate) callers: Callers,
     pub(crate) sessions: Sessions,
+    pub(crate) refusals: Refusals,
+    /// The records of the jobs that follow the final failures of this turn.
+    pub(crate) failures: Vec<(QueueId, Vec<u8>)>,
     pub(crate) uses: Uses,
     pub(crate) schedule: Schedule,
     pub(crate) books: Books,
@@ -127,6 +131,8 @@ impl Store {
             due_moves: VecDeque::new(),
             callers: Callers::default(),
             sessions: Sessions::default(),
+            refusals: Refusals::default(),
+            failures: Vec::new(),
             uses: Uses::default(),
             schedule: Schedule::new(),
             books: Books::default(),

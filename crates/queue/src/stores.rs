@@ -295,6 +295,17 @@ impl Stores {
         self.with_peer((shard, peer), |store| store.set_behind(shard, peer, is_behind));
     }
 
+    /// Returns true if a peer of a shard has a subscription here.
+    pub fn has_subscriptions(&self, peer: (u8, u64)) -> bool {
+        self.iter().any(|store| store.waits.subscriptions(peer) > 0)
+    }
+
+    /// Like [`Store::put_failure_jobs`], for all stores.
+    #[inline]
+    pub fn put_failure_jobs(&mut self, now: Now) -> bool {
+        self.active_mut().fold(false, |any, store| store.put_failure_jobs(now) | any)
+    }
+
     /// Ends all subscriptions of a peer: see [`Store::unsubscribe_all`].
     pub fn unsubscribe_all(&mut self, origin: Origin, now: Now) {
         self.with_peer(origin.asker(), |store| store.unsubscribe_all(origin, now));

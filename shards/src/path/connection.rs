@@ -111,6 +111,8 @@ pub struct Connection<S> {
     pub timed: Option<Timed>,
     /// Whether there is a timer for the incomplete frame in the inbox.
     pub frame_watched: bool,
+    /// Whether it belongs to a pool that has to show that it is alive.
+    pub(crate) liveness: Liveness,
     /// The replies that are sent next.
     pub outbox: Outgoing,
     /// The journal position that the replies in the outbox depend on.
@@ -195,6 +197,7 @@ impl<S> Connection<S> {
             frames: 0,
             timed: None,
             frame_watched: false,
+            liveness: Liveness::Unwatched,
             outbox: Outgoing::default(),
             outbox_position: 0,
             held: VecDeque::new(),
@@ -491,6 +494,21 @@ pub enum Watch {
     Refusal,
     /// Whether a connection that may speak HTTP is still unused, after so many milliseconds.
     Unused(u64),
+    /// Whether a pool has sent a request.
+    Pool {
+        /// The number of frames that had been served when the timer was started.
+        frames: u64,
+        /// How many looks in a row have found none.
+        silent_looks: u8,
+    },
+}
+
+/// Whether a connection needs a timer for [`Watch::Pool`], or has one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Liveness {
+    Unwatched,
+    Wanted,
+    Watched,
 }
 
 /// A timer of a connection. It has no effect if the connection no longer exists when it fires.

@@ -11,12 +11,13 @@ mod together;
 
 use ringway_jobs::operations::{has_operation, may_sleep};
 use ringway_protocol::options::OPTIONS_BYTES;
+use ringway_protocol::options::PoolKind;
 use ringway_protocol::request::Take;
 use ringway_protocol::{
     BlobId, Code, Frame, Header, Kind, QueueId, QueueName, Rejection, Request, Target,
 };
 
-use super::connection::{Connection, Phase, Stall};
+use super::connection::{Connection, Liveness, Phase, Stall};
 use super::decode::{Flow, Serve};
 use super::handoff::{Handoffs, NO_SUCH_SHARD};
 use super::operations::holds::transfer_queues;
@@ -104,6 +105,9 @@ impl<S> Dispatcher<'_, S> {
             && let Some(flow) = self.route_patch(connection, peer, frame)
         {
             return flow;
+        }
+        if frame.header.kind == Kind::Subscribe as u8 {
+            note_pool(connection, frame);
         }
         if !self.performer.spreads.is_empty()
             && let Some(flow) = self.dispatch_spread(connection, peer, frame)
@@ -407,6 +411,18 @@ impl Promise {
         } else {
             connection.expected += self.bytes;
         }
+    }
+}
+
+/// Has a native connection watched if it subscribes for a pool that shows that it is alive.
+#[cold]
+fn note_pool<S>(connection: &mut Connection<S>, frame: Frame<'_>) {
+    if let Ok(Request::Subscribe(subscribe)) = Request::decode(frame)
+        && PoolKind::of(subscribe.lease_ms).is_some_and(PoolKind::is_renewed)
+        && connection.session.is_none()
+        && connection.liveness == Liveness::Unwatched
+    {
+        connection.liveness = Liveness::Wanted;
     }
 }
 

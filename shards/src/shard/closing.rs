@@ -260,6 +260,10 @@ impl<W: World> Shard<W> {
             (Watch::Parting, _) => self.close(slot),
             (Watch::Paused, _) if connection.may_receive() => {}
             (Watch::Paused, _) => self.look_for_peer(slot),
+            (Watch::Pool { frames, silent_looks }, Phase::Ready) => {
+                self.look_at_pool(slot, frames, silent_looks);
+            }
+            (Watch::Pool { .. }, _) => {}
             (Watch::Refusal, _) => self.end_service(slot, None),
         }
     }

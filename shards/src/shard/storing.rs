@@ -84,6 +84,7 @@ impl<W: World> Shard<W> {
     /// Passes the changes of this turn to the cluster or to the log. The log starts a write unless
     /// one is in progress. If the shard has neither, replies may be sent at once.
     pub(super) fn commit(&mut self) {
+        self.work += usize::from(self.performer.stores.put_failure_jobs(self.performer.now));
         if let Some(proposer) = &mut self.proposer {
             if let Some(sections) =
                 self.performer.bindings.unproposed.as_mut().filter(|it| !it.is_empty())

@@ -12,7 +12,9 @@ use crate::limits::{
     LARGE_BUFFER_BYTES, OUTBOUND_BYTES_MAX, OUTBOUND_BYTES_RESUME, REARMED_PER_TURN_MAX,
     SENDS_PER_TURN_MAX, SMALL_BUFFER_BYTES,
 };
-use crate::path::connection::{Connection, Phase, Receiving, Sending, Stall, Timed, Watch};
+use crate::path::connection::{
+    Connection, Liveness, Phase, Receiving, Sending, Stall, Timed, Watch,
+};
 use crate::path::decode::Flow;
 use crate::path::dispatch::Dispatcher;
 use crate::path::handoff::Handoff;
@@ -245,6 +247,9 @@ impl<W: World> Shard<W> {
             Ok(_) => {}
         }
         self.pace_growth(slot);
+        if self.connections.at(slot).is_some_and(|it| it.liveness == Liveness::Wanted) {
+            self.watch_pool(slot, 0);
+        }
         let Some(connection) = self.connections.at(slot) else { return };
         let is_native = connection.session.is_none();
         match connection.stall {

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ringway_protocol::record::{PARTS, REPLY_TO, SESSION};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -21,6 +21,8 @@ pub struct Claim {
     /// The limit of attempts that the message has, and otherwise that of its task or pool, or 0.
     pub own_attempts_max: Option<u32>,
     pub attempts_max: u32,
+    /// How long this attempt may take, if the message says that.
+    pub own_timeout: Option<Duration>,
     /// Whether the server knows that it has begun.
     pub is_reported: bool,
     pub key: Option<Box<[u8]>>,
@@ -86,6 +88,8 @@ pub struct Lease {
     pub source: usize,
     /// Whether its subscription has ended. It then uses no credit, and may have ended as well.
     pub is_detached: bool,
+    /// Keeps the task alive that [follows](super::orphans) such a job while it runs.
+    pub(super) is_followed: Option<Arc<()>>,
 }
 
 impl Lease {
@@ -112,6 +116,7 @@ impl Claim {
             deliveries: message.deliveries,
             own_attempts_max: message.record.attempts_max(),
             attempts_max: 0,
+            own_timeout: message.record.timeout_ms().map(|ms| Duration::from_millis(ms.into())),
             is_reported: false,
             key: key.map(Box::from),
             session: message.header(SESSION).filter(|session| !session.is_empty()).map(Box::from),

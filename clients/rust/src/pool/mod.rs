@@ -6,6 +6,7 @@
 //! | `claim` | a delivered job, and how it is recognized when it is delivered again |
 //! | `source`, `demand` | gets jobs from the queue, and how many |
 //! | `watch` | cancelled jobs, and whether the queue has limits |
+//! | `orphans` | the same for running jobs whose subscription has ended |
 //! | `consent` | when the server has to hear that a job begins |
 //! | `settle`, `progress` | tells the server the outcomes of jobs |
 //! | `report` | what `ringway work ls` shows |
@@ -15,6 +16,7 @@
 mod claim;
 mod consent;
 mod demand;
+mod orphans;
 mod progress;
 pub mod report;
 mod settle;
@@ -23,6 +25,8 @@ mod watch;
 
 use std::collections::HashSet;
 use std::sync::Arc;
+
+pub use ringway_protocol::options::PoolKind;
 
 pub(crate) use self::claim::ByIdentity;
 pub use self::claim::{Claim, Identity, Lease};
@@ -54,6 +58,8 @@ pub enum News<J> {
     TooOld,
     /// The jobs with these sequences were cancelled.
     Cancelled(Option<(QueueId, HashSet<u64>)>),
+    /// This job runs without a subscription, and was cancelled.
+    Revoked(Identity),
     /// A source has subscribed to its queue.
     Attached(usize),
     /// The subscription of a source has ended.

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::consent::is_too_old;
+use super::orphans;
 use super::progress::Progress;
 use super::{ByIdentity, Claim, Demand, Identity, Lease, News, Outlet};
 use crate::tokio::Client;
@@ -49,6 +50,8 @@ pub struct JobError {
     pub is_interrupted: bool,
     /// Whether the job has only asked to run later, which uses no attempt.
     pub is_postponed: bool,
+    /// Whether this pool cannot run the job. It fails only if no other pool can.
+    pub is_refused: bool,
 }
 
 impl JobError {
@@ -98,6 +101,8 @@ pub struct Settler<J> {
     held: ByIdentity<Held>,
     /// Messages that are acknowledged together, by delivery.
     acks: Vec<(Arc<Taken>, Vec<Range>, Vec<Identity>)>,
+    /// Whether the pool belongs to the default group.
+    is_default: bool,
     /// Whether the queue has limits.
     pub is_limited: bool,
     /// With limits, outcomes wait here until the server has the current credit. Otherwise it could
@@ -120,7 +125,7 @@ fn has_ended(error: &Error) -> bool {
 }
 
 impl<J: 'static> Settler<J> {
-    pub fn new(client: Client, news: Outlet<J>) -> Self {
+    pub fn new(client: Client, news: Outlet<J>, group: Option<&str>) -> Self {
         let (held, acks, progress, skips_progress, returning) = Default::default();
         let (is_limited, unsent) = Default::default();
         Self {
@@ -128,6 +133,7 @@ impl<J: 'static> Settler<J> {
             news,
             held,
             acks,
+            is_default: group.is_none_or(|group| group == "default"),
             is_limited,
             unsent,
             progress,
@@ -177,7 +183,7 @@ impl<J: 'static> Settler<J> {
             _ => true,
         };
         let outcome = has_news.then(|| Arc::new(outcome));
-        let (lease, since) = (job.lease, Instant::now());
+        let (lease, since) = (Lease { is_followed: None, ..job.lease }, Instant::now());
         let held = Held { lease, outcome, stage: Stage::Sent, since, attempts: 0 };
         self.held.insert(job.identity, held);
         match self.is_limited {
@@ -238,7 +244,13 @@ impl<J: 'static> Settler<J> {
 
     /// Notes that the subscription of a source has ended. After a restart or a failover, the leases
     /// of its running jobs and of its outcomes are valid for a few seconds, so they are renewed.
-    pub fn detach<'a>(&'a mut self, source: usize, running: impl Iterator<Item = &'a mut Lease>) {
+    pub fn detach<'a>(&'a mut self, source: usize, running: impl Iterator<Item = &'a mut Claim>) {
+        let running = running.map(|job| {
+            if job.lease.source == source && !job.lease.is_detached {
+                orphans::follow(job, self.is_default, &self.client, &self.news);
+            }
+            &mut job.lease
+        });
         let held = self.held.values_mut().filter(|held| held.stage != Stage::Kept);
         let mut deliveries = HashMap::new();
         for lease in held.map(|held| &mut held.lease).chain(running) {
@@ -365,6 +377,15 @@ impl<J: 'static> Settler<J> {
                 // A server that cannot postpone a job retries it.
                 let reply = client.postpone(&taken, range.first, *delay).await;
                 if !reply.as_ref().is_err_and(is_too_old) {
+                    return news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
+                }
+            }
+            if let Err(JobError { is_refused: true, .. }) = &*outcome {
+                // A server that cannot pass the job on lets it fail.
+                let reply = client.hub.refuse_job(&taken, range.first).await;
+                if let Some(reply) =
+                    reply.transpose().filter(|it| !it.as_ref().is_err_and(is_too_old))
+                {
                     return news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
                 }
             }

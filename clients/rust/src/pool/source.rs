@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ringway_protocol::options::POOL_LEASE_MS;
+use ringway_protocol::options::PoolKind;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -15,7 +15,7 @@ use crate::{Code, Error, GroupId, Message, QueueId, SubscribeOptions, Taken};
 
 /// The number of the source for the pool's own queue.
 pub const MAIN: usize = 0;
-/// The longest lease. The connection shows that the pool is alive.
+/// The longest lease. Requests on its connection show that the pool is alive.
 pub const LEASE: Duration = Duration::from_secs(12 * 3600);
 /// Bytes of messages that the pool may have from its queue, and from each of up to 32 further ones.
 /// A connection can have 8 MiB.
@@ -25,6 +25,10 @@ const FURTHER_BYTES_MAX: u32 = 32 << 10;
 pub const PAUSE: Duration = Duration::from_millis(500);
 /// How often a source checks that its subscription still has its connection.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// How often it sends such a request, and after how long a pause the server may have given the pool
+/// up. That needs 6 s at least.
+const SHOW_LIFE_EVERY: Duration = Duration::from_secs(1);
+const FROZEN_AFTER: Duration = Duration::from_secs(4);
 
 /// Returns the id of the queue with a name. It is called before each subscription.
 pub type Finder = Arc<dyn Fn(String) -> Found + Send + Sync>;
@@ -36,6 +40,7 @@ pub struct Source<J> {
     pub queue: String,
     pub find: Finder,
     pub group: Option<String>,
+    pub kind: PoolKind,
     /// Identifies it within the pool.
     pub number: usize,
     /// How many jobs the pool wants to have.
@@ -117,7 +122,7 @@ impl<J: Delivered> Source<J> {
             }
         };
         self.news.send(News::Credit(self.number, messages));
-        let (bytes, lease) = (self.bytes(), Duration::from_millis(POOL_LEASE_MS.into()));
+        let (bytes, lease) = (self.bytes(), Duration::from_millis(self.kind.lease_ms().into()));
         let options = SubscribeOptions { group, messages, bytes, lease, ..Default::default() };
         Ok((self.client.subscribe(queue, &options).await?, messages))
     }
@@ -135,6 +140,7 @@ impl<J: Delivered> Source<J> {
         // The client subscribes again by itself, so each connection has another id.
         let (mut attachment, mut credit) = ((subscription.id(), 0), Some(credit));
         self.news.send(News::Attached(self.number));
+        let mut alive = Instant::now();
         loop {
             let wanted = self.wanted();
             if credit != Some(wanted) {
@@ -157,6 +163,15 @@ impl<J: Delivered> Source<J> {
                     self.news.send(News::Attached(self.number));
                     credit = None;
                 }
+            }
+            if alive.elapsed() >= SHOW_LIFE_EVERY {
+                // Deliveries that have waited in the socket may belong to other pools by now.
+                if alive.elapsed() < FROZEN_AFTER {
+                    subscription.inner.show_life();
+                } else if let Err(error) = subscription.inner.confirm().await {
+                    return error;
+                }
+                alive = Instant::now();
             }
             match next {
                 Ok(Some(taken)) => self.add_jobs(taken).await,
@@ -203,6 +218,7 @@ impl<J: Delivered> Source<J> {
                 offset,
                 source: self.number,
                 is_detached: false,
+                is_followed: None,
             };
             let number = first + u64::from(message.index);
             let job = |message: &Message<'_>, blob: &[u8]| {

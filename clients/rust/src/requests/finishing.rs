@@ -202,3 +202,22 @@ fn beginning(text: &str) -> &str {
     let end = (0..=text.len().min(TEXT_BYTES_MAX)).rfind(|end| text.is_char_boundary(*end));
     &text[..end.unwrap_or(0)]
 }
+
+#[cfg(feature = "tokio")]
+impl<L: crate::link::Link> crate::link::hub::Hub<L> {
+    /// Passes a job that this pool cannot run to the others. Returns `None` if it is still leased,
+    /// because all have refused it.
+    pub(crate) async fn refuse_job(
+        &self,
+        taken: &Taken,
+        index: u32,
+    ) -> Result<Option<Settlement>, Error> {
+        use ringway_jobs::words::{Passed, Refuse};
+        let ask = Ask::Refuse(Refuse { lease: taken.lease.0, index });
+        Ok(match self.send_control(self.deadline(), taken.queue, &ask).await? {
+            Passed::Returned => Some(Settlement { settled: 1, ..Settlement::default() }),
+            Passed::Stale => Some(Settlement { stale: 1, ..Settlement::default() }),
+            Passed::Last => None,
+        })
+    }
+}

@@ -274,6 +274,22 @@ impl<L: Link> Subscribed<L> {
         link.nudge();
     }
 
+    /// Sends a request on the connection of the subscription, which shows that the consumer is
+    /// alive. It does not wait for the reply.
+    #[cfg(feature = "tokio")]
+    pub fn show_life(&self) {
+        if let Attachment::Active(ActiveSubscription { link, .. }) = &self.home {
+            link.shared().mux().tell(&Request::Ping);
+            link.nudge();
+        }
+    }
+
+    /// Fails if the server has ended the connection of the subscription.
+    #[cfg(feature = "tokio")]
+    pub async fn confirm(&self) -> Result<(), Error> {
+        self.ask(|_| Request::Ping, |_| Some(())).await.map(drop)
+    }
+
     /// How often the client has subscribed again because the connection had ended.
     pub fn restored(&self) -> u64 {
         self.restored

@@ -183,7 +183,7 @@ impl Sender {
 /// of the blocking client. Deliveries are acknowledged with the client.
 #[derive(Debug)]
 pub struct Subscription {
-    inner: Subscribed<TaskLink>,
+    pub(crate) inner: Subscribed<TaskLink>,
 }
 
 impl Subscription {

@@ -64,7 +64,8 @@ impl Running {
     }
 
     /// Waits until the job is cancelled, its workflow stops it, or the time of a drain is over. An
-    /// async handler then has 5 s to return before it is dropped. A thread is awaited.
+    /// async handler then has 5 s to return before it is dropped. A thread is awaited. At the end of
+    /// the job's [time limit](crate::Work::timeout) it has 1 s.
     pub async fn cancelled(&self) {
         let listener = self.run.cancelled.listen();
         if !self.is_cancelled() {
@@ -111,6 +112,12 @@ impl Failure {
     /// The job has failed, and runs again after this delay.
     pub fn retry_after(delay: Duration, why: impl Display) -> Self {
         Self(JobError { retry: Retry::After(delay), ..JobError::new(why.to_string()) })
+    }
+
+    /// This pool cannot run the job, for example because it does not know its task. The job goes to
+    /// another pool, and has used no attempt. If all pools refuse it, it fails with this error.
+    pub fn refuse(why: impl Display) -> Self {
+        Self(JobError { is_refused: true, ..JobError::new(why.to_string()) })
     }
 
     /// The job runs again after this delay, and has not used an attempt.

@@ -103,8 +103,8 @@ impl crate::Queue {
 /// A pool of workers in this process. It needs only the permission to take, and waits for its
 /// server, its queue and its group. It does not create the queue.
 ///
-/// A job may take any time, and continues through a restart or a failover of the server. Within one
-/// pool, a job never overlaps itself or another job of its key or session.
+/// A job continues through a restart or a failover of the server. Within one pool and its
+/// [time limit](Work::timeout), a job never overlaps itself or another job of its key or session.
 ///
 /// The pool runs until it is [drained](Work::drain). It fails if its client is closed, if
 /// outcomes could not be stored during the drain, or if the token, the certificates, the permission
@@ -122,6 +122,7 @@ pub struct Work {
     has_threads: bool,
     group: Option<String>,
     attempts_max: u32,
+    timeout: Option<Duration>,
     drain_timeout: Duration,
     drain: Drain,
     until: Option<Boxed<()>>,
@@ -155,6 +156,7 @@ impl Work {
             handler,
             group: None,
             attempts_max: 0,
+            timeout: None,
             drain_timeout: Duration::from_secs(30),
             drain: Drain::default(),
             until: None,
@@ -169,6 +171,13 @@ impl Work {
     /// Replaces the queue's limit of deliveries, for jobs without a limit of their own.
     pub fn attempts_max(self, attempts_max: u32) -> Self {
         Self { attempts_max, ..self }
+    }
+
+    /// Limits the time of an attempt, for jobs without the header `ringway-timeout`. The handler is
+    /// then [cancelled](Running::cancelled). If it has not returned a second later, the job fails
+    /// and frees its key. A thread that still runs keeps its place in the concurrency.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self }
     }
 
     /// How long running jobs may continue in a drain before they are

@@ -19,8 +19,8 @@ use super::job::Run;
 use super::{Failure, Handler, Running, Work};
 use crate::pool::report::{self, PoolReport, WorkerReport};
 use crate::pool::{
-    ByIdentity, Claim, Consent, Delivered, Demand, JobError, MAIN, News, Outlet, Settler, Source,
-    Verdict, Watcher,
+    ByIdentity, Claim, Consent, Delivered, Demand, JobError, MAIN, News, Outlet, PoolKind, Settler,
+    Source, Verdict, Watcher,
 };
 use crate::tokio::Client;
 use crate::{Error, JobBegun, Message, QueueId, Retry, State};
@@ -34,6 +34,8 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 const LATE: Duration = Duration::from_millis(50);
 /// How long a cancelled task may clean up.
 const CANCEL_GRACE: Duration = Duration::from_secs(5);
+/// The same for one that is over its time limit.
+const TIMEOUT_GRACE: Duration = Duration::from_secs(1);
 /// How long the last requests may take at least, after the last handler has returned.
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
 /// The least time between two warnings about failed jobs.
@@ -76,18 +78,24 @@ struct Begun {
     run: Arc<Run>,
     task: AbortHandle,
     since: Instant,
+    /// How long it may take.
+    timeout: Option<Duration>,
     cancelled: Option<Instant>,
 }
 
-/// The state of a pool. Each worker is idle, reserved for a job in `asking`, or has a job.
+/// The state of a pool. Each worker is idle, reserved for a job in `asking`, has a job, or is
+/// abandoned.
 pub(super) struct Supervisor {
     handler: Handler,
     attempts_max: u32,
+    timeout: Option<Duration>,
     /// Whether handlers are tasks. A thread cannot be ended.
     may_abort: bool,
     events: UnboundedSender<Event>,
     workers: Vec<Worker>,
     idle: Vec<usize>,
+    /// The number of handlers that still run although their jobs have failed for lack of time.
+    abandoned: usize,
     /// The jobs that wait for the server's consent, by their numbers.
     asking: HashMap<u64, (usize, Arrived)>,
     /// The workers whose jobs came from an earlier subscription. The server may deliver these jobs
@@ -167,6 +175,8 @@ impl Supervisor {
         let pool = Self {
             handler: Arc::clone(&work.handler),
             attempts_max: work.attempts_max,
+            timeout: work.timeout,
+            abandoned: 0,
             may_abort: !work.has_threads,
             events,
             workers: (0..work.concurrency).map(|_| Worker::default()).collect(),
@@ -178,7 +188,7 @@ impl Supervisor {
             demand: Demand::default(),
             held: 0,
             consent: Consent::new(client.clone(), news.clone(), work.concurrency),
-            settler: Settler::new(client.clone(), news.clone()),
+            settler: Settler::new(client.clone(), news.clone(), work.group.as_deref()),
             queue: None,
             watch: Arc::default(),
             is_watched: false,
@@ -197,6 +207,7 @@ impl Supervisor {
             find: Arc::clone(&work.find),
             queue: work.queue.clone(),
             group: work.group.clone(),
+            kind: PoolKind::SharedProcess,
             number: MAIN,
             credit: self.demand.follow(),
             news: news.clone(),
@@ -236,6 +247,13 @@ impl Supervisor {
                 self.cancelled = cancelled;
                 self.cancel_due(Instant::now());
             }
+            News::Revoked(identity) => {
+                let job =
+                    self.detached.get(&identity).and_then(|it| self.workers[*it].job.as_mut());
+                job.filter(|it| it.cancelled.is_none())
+                    .into_iter()
+                    .for_each(|it| it.cancel(Instant::now()));
+            }
             News::Attached(_) => {}
             News::Detached(source) => self.detach(source),
             News::Credit(source, credit) => _ = self.demand.granted.insert(source, credit),
@@ -274,7 +292,7 @@ impl Supervisor {
             self.detached.extend(worker.job.as_ref().map(|job| (job.claim.identity, number)));
         }
         let running = self.workers.iter_mut().filter_map(|worker| worker.job.as_mut());
-        self.settler.detach(source, running.map(|job| &mut job.claim.lease));
+        self.settler.detach(source, running.map(|job| &mut job.claim));
     }
 
     /// Lets all jobs return that have not begun.
@@ -293,7 +311,7 @@ impl Supervisor {
             true => self.assign(),
             false => self.stop_waiting(),
         }
-        let places = (self.workers.len() - self.detached.len()) as u32;
+        let places = (self.workers.len() - self.detached.len() - self.abandoned) as u32;
         self.demand.set(if takes { places + self.held } else { 0 });
         if !self.returning.is_empty() && self.demand.is_in_force() {
             self.returning.sort_unstable_by_key(|job| job.number);
@@ -357,14 +375,22 @@ impl Supervisor {
         };
         let (handler, mut end) = (Arc::clone(&self.handler), End(Arc::clone(&run), None));
         let task = tokio::spawn(async move { end.set(answer(&handler, job).await) }).abort_handle();
-        self.workers[worker].job = Some(Begun { claim, run, task, since, cancelled: None });
+        let (timeout, cancelled) = (claim.own_timeout.or(self.timeout), None);
+        self.workers[worker].job = Some(Begun { claim, run, task, since, timeout, cancelled });
     }
 
     /// Frees a worker, and reports the outcome of its job.
     fn conclude(&mut self, number: usize, answer: Result<Vec<u8>, Failure>) {
-        let worker = &mut self.workers[number];
-        let Begun { claim, cancelled, .. } = worker.job.take().expect("a task ends once");
         self.idle.push(number);
+        match self.workers[number].job.take() {
+            Some(job) => self.report_outcome(number, job, answer),
+            None => self.abandoned -= 1,
+        }
+    }
+
+    fn report_outcome(&mut self, number: usize, job: Begun, answer: Result<Vec<u8>, Failure>) {
+        let exceeded = job.cancelled.and_then(|at| job.exceeded(at));
+        let (worker, Begun { claim, cancelled, .. }) = (&mut self.workers[number], job);
         if claim.lease.is_detached {
             self.detached.remove(&claim.identity);
         }
@@ -375,11 +401,14 @@ impl Supervisor {
             }
             Err(Failure(error)) => error,
         };
-        if cancelled.is_some() && error.retry == Retry::BackOff {
+        if let Some(limit) = exceeded {
+            error.error =
+                format!("the job took longer than its limit of {limit:?}: {}", error.error);
+        } else if cancelled.is_some() && error.retry == Retry::BackOff {
             // The job is not to blame, so another pool continues at once.
             error.retry = Retry::After(Duration::ZERO);
         }
-        if !error.is_postponed {
+        if !error.is_postponed && !error.is_refused {
             worker.errors += 1;
             if self.complained.is_none_or(|at| at.elapsed() >= COMPLAIN_EVERY) {
                 self.complained = Some(Instant::now());
@@ -404,6 +433,23 @@ impl Supervisor {
             self.consent.report_running(&mut job.claim);
         }
         self.cancel_due(now);
+        self.abandon_due(now);
+    }
+
+    /// Lets the jobs fail whose handlers have ignored the end of their time.
+    fn abandon_due(&mut self, now: Instant) {
+        let is_due = |job: &mut Begun| {
+            job.cancelled.is_some_and(|at| now - at >= TIMEOUT_GRACE) && job.exceeded(now).is_some()
+        };
+        for number in 0..self.workers.len() {
+            if let Some(job) = self.workers[number].job.take_if(is_due) {
+                if self.may_abort {
+                    job.task.abort();
+                }
+                self.abandoned += 1;
+                self.report_outcome(number, job, Err("its handler has not returned".into()));
+            }
+        }
     }
 
     /// Tells handlers to stop, and drops those that have not in time.
@@ -414,7 +460,10 @@ impl Supervisor {
                 if self.may_abort && now - since >= CANCEL_GRACE {
                     job.task.abort();
                 }
-            } else if is_over || self.cancelled.as_ref().is_some_and(|it| job.claim.is_among(it)) {
+            } else if is_over
+                || job.exceeded(now).is_some()
+                || self.cancelled.as_ref().is_some_and(|it| job.claim.is_among(it))
+            {
                 job.cancel(now);
             }
         }
@@ -473,6 +522,11 @@ impl Drop for Supervisor {
 }
 
 impl Begun {
+    /// Returns its time limit, if that is over.
+    fn exceeded(&self, now: Instant) -> Option<Duration> {
+        self.timeout.filter(|limit| now - self.since >= *limit)
+    }
+
     fn cancel(&mut self, now: Instant) {
         self.cancelled = Some(now);
         self.run.is_cancelled.store(true, Ordering::SeqCst);

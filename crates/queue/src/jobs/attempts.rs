@@ -14,7 +14,7 @@ use crate::clock::Now;
 use crate::containers::slab::NIL;
 use crate::log::changes::Change;
 use crate::log::dead_letter::{LastError, Reason};
-use crate::log::piece::Piece;
+use crate::log::piece::{Piece, SUSPECT};
 use crate::state::caller::Caller;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::{End, Found, Lease, Taker};
@@ -61,7 +61,12 @@ impl Store {
     }
 
     /// Returns the slot of a lease and its message with this index, unless that is settled.
-    fn leased_job(&self, queue: QueueId, lease: LeaseId, index: u32) -> Option<(u32, Piece)> {
+    pub(crate) fn leased_job(
+        &self,
+        queue: QueueId,
+        lease: LeaseId,
+        index: u32,
+    ) -> Option<(u32, Piece)> {
         let Found::Live(slot) = self.leases.find(queue.slot() as u32, lease) else { return None };
         let (lease, mut found) = (&self.leases[slot], Vec::new());
         if lease.has_unsettled(index, 1) {
@@ -200,7 +205,9 @@ impl Store {
         if index != NIL && !std::mem::replace(&mut self.subscriptions[index].is_pool, true) {
             for slot in self.leases_of(index) {
                 self.give_to_pool(slot);
-                self.end_suspect(slot);
+                if !self.subscriptions[index].shares_process {
+                    self.end_suspect(slot);
+                }
             }
         } else if self.leases[slot].taker != Taker::Pool {
             self.give_to_pool(slot);
@@ -279,13 +286,15 @@ impl Store {
         }
     }
 
-    /// Ends messages that have left the lease in `slot`, because its pool is lost.
+    /// Ends messages that have left the lease in `slot`, because its pool is lost. If one of its jobs
+    /// `may_have_crashed` the others, each that has begun comes closer to being a suspect.
     #[cold]
     pub(crate) fn end_for_pool(
         &mut self,
         slot: u32,
         holder: GroupSlot,
         mut piece: Piece,
+        may_have_crashed: bool,
         now: Now,
     ) {
         while piece.count > 0 {
@@ -296,7 +305,16 @@ impl Store {
                 }
                 next => (next.map_or(piece.end(), |(key, _)| key.1), End::Undelivered(now)),
             };
-            let front = self.segments.split(&mut piece, until);
+            let mut front = self.segments.split(&mut piece, until);
+            if may_have_crashed && matches!(end, End::Abandoned(..)) {
+                front.losses = front.losses.saturating_add(1).min(SUSPECT);
+                self.catalog
+                    .at_mut(holder.slot)
+                    .groups
+                    .at_mut(holder.group)
+                    .waits
+                    .suspects_passed = 0;
+            }
             self.end_piece(holder, front, end);
         }
     }

@@ -220,6 +220,18 @@ pub(crate) fn decimal(mut number: u64, digits: &mut [u8; 20]) -> &[u8] {
     }
 }
 
+impl Reason {
+    /// Returns the error of a message that dies after so many deliveries, if no worker has one.
+    pub(crate) fn error(self, deliveries: u32) -> String {
+        match (self, deliveries) {
+            (Self::Rejected, _) => "a worker rejected it".to_owned(),
+            (Self::Expired, _) => "its time to live has ended".to_owned(),
+            (_, 1) => "a worker got it, and did not acknowledge it".to_owned(),
+            (_, deliveries) => format!("{deliveries} workers got it, and none acknowledged it"),
+        }
+    }
+}
+
 /// The error with which a job has failed for the last time. It is empty if no worker reported one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LastError {

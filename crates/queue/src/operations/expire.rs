@@ -85,6 +85,7 @@ impl Store {
             && self.workflows.woken.is_empty()
             && self.controlled.due.is_empty()
             && self.due_moves.is_empty()
+            && self.failures.is_empty()
             && self.segments.notices.is_empty()
             && self.leases.late.is_none()
     }

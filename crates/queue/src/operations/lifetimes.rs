@@ -119,6 +119,9 @@ impl Store {
         let queue = self.catalog.at_mut(slot);
         if queue.keeps_expired() {
             self.send_dead_letters(slot, groups, &piece, Reason::Expired, None, now)?;
+            for &group in groups {
+                self.note_failure(GroupSlot { slot, group }, &piece, Reason::Expired);
+            }
         } else {
             for group in groups {
                 queue.report_end(&mut self.segments, Some(*group), &piece, Ending::Expired);

@@ -14,10 +14,11 @@
 //! rounded up to the end of that interval.
 
 pub(crate) mod leaving;
+mod refusing;
 pub(crate) mod sessions;
 pub(crate) mod shares;
 
-use ringway_protocol::options::POOL_LEASE_MS;
+use ringway_protocol::options::PoolKind;
 use ringway_protocol::request::{Credit, Subscribe, Take};
 use ringway_protocol::{Code, QueueId, Rejection, SubscriptionId};
 
@@ -79,8 +80,9 @@ impl Store {
         let index = self.subscriptions.open(subscribe, lease_ms, now.ns);
         let wait = self.waits.create(Asks::Subscription(index), place, origin);
         self.subscriptions[index].wait = wait;
-        self.subscriptions[index].is_pool =
-            subscribe.lease_ms == POOL_LEASE_MS && self.segments.changes.allow_owners();
+        let kind = PoolKind::of(subscribe.lease_ms);
+        self.subscriptions[index].is_pool = kind.is_some() && self.segments.changes.allow_owners();
+        self.subscriptions[index].shares_process = kind == Some(PoolKind::SharedProcess);
         self.arrange(wait);
         self.end_overdue(subscribe.queue, now);
         Ok(self.subscriptions.id(index))
@@ -201,8 +203,11 @@ impl Store {
         let Some(take) = self.next_push(turn, index, now) else { return false };
         let consumer = Consumer::of(self.waits[turn.slot].origin);
         let keys = self.catalog.at(turn.id.slot() as u32).keys.as_deref();
-        let outcome = if keys.is_some_and(|keys| keys.has_sessions) {
-            self.deliver_by_session(&take, turn, index, consumer, now, taken)
+        let has_homes = keys.is_some_and(|keys| keys.has_sessions)
+            || !self.refusals.is_empty() && self.refusals.concern(turn.id);
+        let outcome = if has_homes {
+            self.refusals.age(now.ns);
+            self.deliver_by_home(&take, turn, index, consumer, now, taken)
         } else {
             self.deliver(&take, turn.group, take.messages_max, consumer, now, taken)
         };

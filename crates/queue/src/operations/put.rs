@@ -89,6 +89,19 @@ impl Store {
         outcome
     }
 
+    /// Appends a batch whatever the limits, the quotas and the pause of its queue say.
+    pub(crate) fn put_beyond_limits(
+        &mut self,
+        put: &Put<'_>,
+        now: Now,
+        stored: &mut Stored,
+    ) -> Result<(), Rejection> {
+        (self.uses.leeway, self.controlled.ignores_limits) = (Leeway::Unlimited, true);
+        let outcome = self.put_carefully(put, true, now, stored);
+        (self.uses.leeway, self.controlled.ignores_limits) = (Leeway::None, false);
+        outcome
+    }
+
     /// Appends a batch like [`Store::put_at_once`], but a refusal leaves no trace. So the caller
     /// can try its messages again one by one.
     #[inline(always)]
@@ -432,7 +445,7 @@ impl Store {
         stored: &mut Stored,
     ) -> Result<(), Rejection> {
         let queue = self.catalog.get_mut(put.queue)?;
-        if queue.pause.puts {
+        if queue.pause.puts && !self.controlled.ignores_limits {
             return Err(PAUSED);
         }
         if let Some(producer) = put.producer
@@ -499,7 +512,7 @@ impl Store {
             outcome = self.check_quotas(id, needed.messages, needed.bytes);
         }
         let queue = self.catalog.get_mut(id)?;
-        if outcome.is_ok() && !queue.has_room(needed) {
+        if outcome.is_ok() && !queue.has_room(needed) && !self.controlled.ignores_limits {
             outcome = make_room(queue, &mut self.segments, needed, !self.controlled.is_redriving);
         }
         outcome.inspect_err(|_| queue.sweep_keys())?;

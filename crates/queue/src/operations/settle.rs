@@ -289,14 +289,17 @@ impl Store {
             self.leases[slot].pieces_of(&self.segments, &self.claimed, &mut ending);
         }
         self.refund(slot, &ending);
-        let is_of_pool = self.leases[slot].taker == Taker::Pool;
+        let Lease { taker, subscription, .. } = self.leases[slot];
+        let (is_of_pool, of) = (taker == Taker::Pool, self.subscriptions.slots.get(subscription));
+        let may_have_crashed =
+            matches!(end, End::Lost(_)) && of.is_some_and(|it| it.shares_process);
         if count == self.leases[slot].messages || self.leases[slot].unsettled == 0 {
             self.close_lease(slot);
         }
         for piece in ending.drain(..) {
             match end {
                 End::Lost(now) | End::GivenBack(now) if is_of_pool => {
-                    self.end_for_pool(slot, holder, piece, now);
+                    self.end_for_pool(slot, holder, piece, may_have_crashed, now);
                 }
                 _ => self.end_piece(holder, piece, end),
             }

@@ -17,7 +17,7 @@
 //! other messages get deliveries in turn. Until the suspects are overdue, a subscription then gets
 //! one delivery at a time, or it would not be free again.
 //!
-//! A pool runs each job in a process of its own, so it gets suspects like other messages.
+//! A pool that runs each job in a process of its own gets suspects like other messages.
 //!
 //! None of these methods does any work while the partition has no suspects.
 
@@ -133,8 +133,10 @@ impl Store {
         }
     }
 
-    fn is_pool(&self, asks: Asks) -> bool {
-        matches!(asks, Asks::Subscription(index) if self.subscriptions[index].is_pool)
+    /// Returns true for a pool that runs each job in a process of its own.
+    fn isolates_jobs(&self, asks: Asks) -> bool {
+        let Asks::Subscription(index) = asks else { return false };
+        self.subscriptions[index].is_pool && !self.subscriptions[index].shares_process
     }
 
     /// Returns when the suspects of a group may go to busy consumers.
@@ -154,7 +156,7 @@ impl Store {
         let turn = self.catalog.at(slot).groups.at(group).waits.turn;
         let mut busy = None;
         for wait in self.waits.slots_of(turn).take(WAITS_LOOKED_AT_MAX) {
-            if self.is_pool(self.waits[wait].asks) {
+            if self.isolates_jobs(self.waits[wait].asks) {
                 return Some((wait, Meanwhile::Others));
             }
             match self.terms(self.waits[wait].origin, is_overdue) {
@@ -200,7 +202,7 @@ impl Store {
         if outcome.is_ok() && taken.count == 0 {
             return None;
         }
-        if let Some(lease) = self.leases.slot(taken.lease).filter(|_| self.is_pool(asks)) {
+        if let Some(lease) = self.leases.slot(taken.lease).filter(|_| self.isolates_jobs(asks)) {
             self.end_suspect(lease);
         }
         match asks {
@@ -226,7 +228,7 @@ impl Store {
             (self.catalog.at(slot), self.overdue_ns(GroupSlot { slot, group: turn.group }));
         let is_turn = (queue.has_tenants() || queue.options.priority == PriorityOrder::Weighted)
             && now.ns < until_ns
-            && !self.is_pool(asks)
+            && !self.isolates_jobs(asks)
             && self.terms(origin, false).is_some();
         let is_pushed = self.push(turn, index, now, taken);
         if let Some(lease) = self.leases.slot(taken.lease).filter(|_| is_pushed && is_turn) {

@@ -84,6 +84,8 @@ pub(crate) struct Controlled {
     /// Whether that put belongs to a redrive, which must not push out newer messages, or the
     /// letters that it has just brought.
     pub is_redriving: bool,
+    /// Whether it is stored although its queue is full or paused.
+    pub ignores_limits: bool,
     /// Whether it returns a dead letter that is not that of the latest job with its id.
     pub returns_other_letter: bool,
 }

@@ -42,6 +42,8 @@ pub(crate) struct Subscription {
     /// Whether the consumer is a pool, and the number of its workers once it has begun a job.
     pub is_pool: bool,
     pub workers: u32,
+    /// Whether the jobs of the pool run in one process.
+    pub shares_process: bool,
     /// The newest and the oldest of the subscription's leases.
     pub leases: u32,
     pub oldest_lease: u32,
@@ -160,6 +162,7 @@ impl Subscriptions {
             is_behind: false,
             is_pool: false,
             workers: 0,
+            shares_process: false,
             leases: NIL,
             oldest_lease: NIL,
             pushed: 0,

@@ -83,6 +83,7 @@ impl Performer {
         let mut schedule = match ask {
             Ask::Begin(job) => return Ok(to_json(&store.begin(queue, &job, now)?)),
             Ask::Postpone(job) => return Ok(to_json(&store.postpone(queue, &job, now)?)),
+            Ask::Refuse(job) => return Ok(to_json(&store.refuse(queue, &job, now)?)),
             Ask::Summary {} => return Ok(to_json(&store.summary(queue, now)?)),
             Ask::Declare(declare) => return self.patch(user, &Patching::Declare(declare)),
             Ask::Alter(patch) => return self.patch(user, &Patching::Alter(queue, patch)),
@@ -153,7 +154,7 @@ impl Performer {
             }
         }
         match ask {
-            Ask::Begin(_) if !knows_pools => Err(OLD_HOSTS),
+            Ask::Begin(_) | Ask::Refuse(_) if !knows_pools => Err(OLD_HOSTS),
             Ask::Configure(_)
             | Ask::Jobs(_)
             | Ask::Wait(_)

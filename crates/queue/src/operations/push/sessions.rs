@@ -12,7 +12,7 @@ use ringway_protocol::request::Take;
 use ringway_protocol::{QueueId, Rejection, SubscriptionId};
 
 use crate::clock::Now;
-use crate::limits::SESSION_WAIT_NS;
+use crate::limits::{REFUSED_WAIT_NS, SESSION_WAIT_NS};
 use crate::log::changes::Change;
 use crate::log::piece::Piece;
 use crate::operations::take::Taken;
@@ -26,8 +26,8 @@ use crate::store::Store;
 
 impl Store {
     /// Delivers messages to the subscription `index`, except messages of sessions whose home is
-    /// another subscription.
-    pub(crate) fn deliver_by_session(
+    /// another subscription, and jobs that it has [refused](super::refusing).
+    pub(crate) fn deliver_by_home(
         &mut self,
         take: &Take,
         turn: Turn,
@@ -77,6 +77,12 @@ impl Store {
         message: &Piece,
         now: Now,
     ) -> Option<(u32, u64)> {
+        let job = (turn.id, turn.group, message.sequence);
+        if let refusers @ [_, ..] = &self.refusals.of(job)[..] {
+            let has_refused = refusers.contains(&self.subscriptions.id(index));
+            let other = has_refused.then(|| self.other_pool(job, refusers))??;
+            return Some((other, now.ns + REFUSED_WAIT_NS));
+        }
         let segment = &self.segments[message.segment];
         let session =
             segment.traits_of(segment.index(message.sequence), message.offset).session()?;

@@ -74,6 +74,7 @@ impl Store {
                 piece = rest;
                 continue;
             }
+            self.note_failure(holder, &message, reason);
             match self.send_told(holder, &message, reason, now) {
                 Err(_) => self.keep_pending(holder, message, reason, claimed, now),
                 Ok(()) if reason == Reason::Expired => {
@@ -281,12 +282,8 @@ impl Store {
         let (queue, record) = (self.catalog.at(holder.slot), self.segments.traits_of(message));
         let caller = Caller::in_queue(&record, queue.name.as_str());
         let caller = caller.filter(|it| !it.is_restricted && queue.answers(holder.group));
-        let error = || match (reason, message.deliveries) {
-            (Reason::Rejected, _) => "a worker rejected it".to_owned(),
-            (_, 1) => "a worker got it, and did not acknowledge it".to_owned(),
-            (_, deliveries) => format!("{deliveries} workers got it, and none acknowledged it"),
-        };
-        let Some(posting) = caller.and_then(|it| it.failure(&error(), false)) else { return false };
+        let posting = caller.and_then(|it| it.failure(&reason.error(message.deliveries), false));
+        let Some(posting) = posting else { return false };
         let condemned = (queue.id, holder.group, message.sequence);
         self.segments.notices.push(Notice::Dying(posting, condemned));
         true

@@ -66,8 +66,15 @@ impl Store {
         while piece.count > 0 {
             let next = piece.sequence + 1;
             let one = self.segments.split(&mut piece, next);
-            if (reason == Reason::Expired || self.needs_letter_now(holder, &one, reason, now))
-                && !run.as_mut().is_some_and(|run| run.join(&one))
+            if self.lacks_room_for_failure(holder.slot, &one) {
+                self.postpone_dead_letter(holder, one, reason, claimed, now);
+                continue;
+            }
+            if reason != Reason::Expired && !self.needs_letter_now(holder, &one, reason, now) {
+                continue;
+            }
+            self.note_failure(holder, &one, reason);
+            if !run.as_mut().is_some_and(|run| run.join(&one))
                 && let Some(before) = run.replace(one)
             {
                 self.keep_pending(holder, before, reason, claimed, now);
