@@ -27,7 +27,7 @@ wait $installing && [[ -z $failed ]] || exit 1
 
 {
   with="chrt --idle 0" steps bridge-build lint docs examples instructions || failed=yes
-  steps bridge-test go-test k6 && [[ -z $failed ]]
+  steps bridge-test go-test contract k6 && [[ -z $failed ]]
 } &
 beside=$!
 with=scripts/bare.sh steps test || failed=yes

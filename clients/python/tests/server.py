@@ -14,13 +14,15 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
 PROGRAM = os.environ.get("RINGWAY", str(ROOT / "target" / "release" / "ringway"))
+FIRST_PORT = int(os.environ.get("FIRST_PORT", "23250"))
+"""Suites that run at the same time have different ones."""
 
 
 def free_port(following: int = 0) -> int:
     """A port that no server has, like so many following ones. The kernel gives none of these to
     others, so that a server can start there again."""
     # Each process of a parallel run has its own ports.
-    first = 23_250 + 250 * int(os.environ.get("PYTEST_XDIST_WORKER", "-1").removeprefix("gw"))
+    first = FIRST_PORT + 250 * int(os.environ.get("PYTEST_XDIST_WORKER", "-1").removeprefix("gw"))
     ports = list(range(first, first + 230))
     begin = os.getpid() % len(ports)
     for port in ports[begin:] + ports[:begin]:

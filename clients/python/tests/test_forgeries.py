@@ -37,6 +37,8 @@ FORGED = [
     ("ringway-workflow", "order"),
     ("ringway-run", "one"),
     ("ringway-repeats", "1"),
+    ("ringway-on-failure", "charge"),
+    ("ringway-timeout", "1"),
 ]
 # The first headers reach a step, alone or together.
 WEIGHTS = [8, 3, 3, 3] + [1] * (len(FORGED) - 4)

@@ -137,7 +137,7 @@ pub use wire::outbox::{Outbox, Template};
 pub use wire::server::Server;
 pub use wire::socket::Socket;
 #[cfg(feature = "tokio")]
-pub use work::{Drain, Failure, IntoResult, Running, Work};
+pub use work::{Drain, FailedJob, Failure, IntoResult, Running, Work};
 pub use workflow::{StartOptions as WorkflowStart, Workflow};
 
 /// Compiles the examples of `docs/client.md`.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ringway_protocol::record::{ID, TENANT};
+use ringway_protocol::record::{ATTEMPTS, ID, ON_FAILURE, TASK, TENANT, TIMEOUT};
 use ringway_protocol::{Attribute, BlobId, Code};
 
 use crate::error::{Error, invalid};
@@ -160,6 +160,27 @@ impl<'a> NewMessage<'a> {
     /// turns, and each can be limited.
     pub fn tenant(self, tenant: impl Into<String>) -> Self {
         self.only_header(TENANT, tenant.into())
+    }
+
+    /// Names the task of the job, by which a worker chooses its handler.
+    pub fn task(self, task: impl Into<String>) -> Self {
+        self.only_header(TASK, task.into())
+    }
+
+    /// Limits how often the job runs, whatever the limits of its pool and queue are.
+    pub fn attempts_max(self, attempts: u32) -> Self {
+        self.only_header(ATTEMPTS, attempts.to_string())
+    }
+
+    /// Limits the time of each attempt, whatever the limit of its pool is: 1 ms to 49 days.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        self.only_header(TIMEOUT, timeout.as_millis().to_string())
+    }
+
+    /// Names a task. If this job fails for good, even with its process, the server puts a job for
+    /// that task into the same queue.
+    pub fn on_failure(self, task: impl Into<String>) -> Self {
+        self.only_header(ON_FAILURE, task.into())
     }
 
     fn only_header(mut self, name: &'static str, value: String) -> Self {

@@ -7,6 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use event_listener::Event as Signal;
+use ringway_jobs::words::{self, FailureCall, from_json};
+use ringway_protocol::record::TASK;
+use ringway_workflows::words::payload;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::supervisor::Event;
@@ -51,6 +54,23 @@ impl Running {
         if record.blob().is_some() { message.with_blob(&self.blob) } else { message }
     }
 
+    /// The name of its task, if it has one.
+    pub fn task(&self) -> Option<&str> {
+        str::from_utf8(self.message().header(TASK)?).ok()
+    }
+
+    /// Reads the payload of a job that the server has put for
+    /// [`NewMessage::on_failure`](crate::NewMessage::on_failure). Any other job is rejected.
+    pub fn failed_job(&self) -> Result<FailedJob, Failure> {
+        let unfit = |why: String| Failure::reject(format!("it describes no failed job: {why}"));
+        let call = from_json(&String::from_utf8_lossy(self.payload())).map_err(unfit)?;
+        let FailureCall { args: [failed], .. } = call;
+        let (text, base64) = (failed.payload.as_deref(), failed.payload_base64.as_deref());
+        let payload = text.or(base64).map(|_| payload(text, base64)).transpose().map_err(unfit)?;
+        let words::FailedJob { queue, id, task, attempts, error, .. } = failed;
+        Ok(FailedJob { queue, id, task, attempts, error, payload })
+    }
+
     /// Sends up to 64 KiB to the job's caller, and to [`Queue::job`](crate::Queue::job). It does
     /// not wait for the server.
     pub fn progress(&self, message: impl Into<Vec<u8>>) {
@@ -72,6 +92,24 @@ impl Running {
             listener.await;
         }
     }
+}
+
+/// A job that has failed for good: see [`Running::failed_job`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct FailedJob {
+    /// The name of its queue.
+    pub queue: String,
+    /// Its id, if it has one.
+    pub id: Option<String>,
+    /// Its task, if it names one.
+    pub task: Option<String>,
+    /// How often it has run.
+    pub attempts: u32,
+    /// Its last error.
+    pub error: String,
+    /// Its payload, unless that was too long to be passed on. The dead letter has it.
+    pub payload: Option<Vec<u8>>,
 }
 
 /// What a handler can return for the job's caller or workflow.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
 
-pub use self::job::{Failure, IntoResult, Running};
+pub use self::job::{FailedJob, Failure, IntoResult, Running};
 use self::supervisor::Supervisor;
 use crate::blocking::now;
 use crate::error::{Error, invalid};

@@ -6,6 +6,7 @@ mod fairness;
 mod history;
 mod jobs;
 mod limits;
+mod pools;
 mod random;
 mod restored;
 mod retries;

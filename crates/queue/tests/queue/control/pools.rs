@@ -1,0 +1,279 @@
+//! Pools that cannot run every job, pools that crash, and the jobs that follow final failures.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+use ringway_jobs::words::{Begin, Begun, FailedJob, FailureCall, Passed, Refuse, from_json};
+use ringway_protocol::options::PoolKind;
+use ringway_protocol::record::{ON_FAILURE, SESSION, TASK};
+use ringway_protocol::request::{DEAD_LETTER, Subscribe};
+use ringway_protocol::{Attribute, GroupId, LeaseId, PriorityOrder, QueueOptions};
+use ringway_queue::origin::Origin;
+use ringway_queue::{Stored, Taken};
+
+use super::{Shop, id, tenant};
+use crate::support::records_in;
+
+/// A job that a pool holds.
+#[derive(Clone, Debug)]
+struct Held {
+    pool: u64,
+    lease: LeaseId,
+    index: u32,
+    payload: String,
+    deliveries: u32,
+}
+
+fn header<'a>(name: &'a str, value: &'a str) -> Attribute<'a> {
+    Attribute::Header { name, value: value.as_bytes() }
+}
+
+impl Shop {
+    fn start_pool(&mut self, pool: u64, kind: PoolKind, messages: u32) {
+        let (queue, group, lease_ms) = (self.queue, GroupId::DEFAULT, kind.lease_ms());
+        let subscribe =
+            Subscribe { queue, group, messages, bytes: 0, batch_max: 0, lease_ms, rate: 0 };
+        self.stage.store.subscribe(&subscribe, Origin::of_server(1, pool), self.stage.now).unwrap();
+    }
+
+    fn lose_pool(&mut self, pool: u64) {
+        self.stage.store.forget(1, pool, self.stage.now);
+    }
+
+    /// Returns the jobs that pools get now.
+    fn pushed(&mut self) -> Vec<Held> {
+        let (mut all, mut taken, mut stored) = (Vec::new(), Taken::new(), Stored::new());
+        while let Some(answer) =
+            self.stage.store.next_answer(self.stage.now, &mut taken, &mut stored)
+        {
+            let runs = taken.runs.iter().flat_map(|run| {
+                records_in(&run.slice).into_iter().map(|(it, _)| (it, run.run.deliveries))
+            });
+            all.extend((0..).zip(runs).map(|(index, (record, deliveries))| {
+                let (pool, lease) = (answer.origin.peer, taken.lease);
+                let payload = String::from_utf8_lossy(record.payload).into_owned();
+                Held { pool, lease, index, payload, deliveries }
+            }));
+        }
+        all
+    }
+
+    fn only_push(&mut self) -> Held {
+        <[Held; 1]>::try_from(self.pushed()).map(|[job]| job).unwrap()
+    }
+
+    fn refuse(&mut self, job: &Held) -> Passed {
+        let refuse = Refuse { lease: job.lease.0, index: job.index };
+        self.stage.store.refuse(self.queue, &refuse, self.stage.now).unwrap()
+    }
+
+    fn begin(&mut self, job: &Held) {
+        let begin = Begin { lease: job.lease.0, index: job.index, workers: 8, ..Begin::default() };
+        assert_eq!(self.stage.store.begin(self.queue, &begin, self.stage.now), Ok(Begun::Noted));
+    }
+
+    /// Ends the turn, and takes the only job.
+    fn failure(&mut self) -> (FailedJob, Vec<String>) {
+        assert!(self.stage.store.put_failure_jobs(self.stage.now));
+        self.restart(false);
+        let (_, jobs) = self.stage.take(self.queue, 9);
+        let [job] = <[_; 1]>::try_from(jobs).unwrap();
+        let FailureCall { task, args: [failed] } = from_json(&job.payload).unwrap();
+        assert_eq!(task, "alarm");
+        (failed, job.headers)
+    }
+}
+
+#[test]
+fn a_refused_job_waits_for_a_busy_pool_and_fails_when_all_have_refused_it() {
+    let mut shop = Shop::new("");
+    shop.start_pool(1, PoolKind::Processes, 1);
+    shop.put("long", &[], 1).unwrap();
+    let long = shop.only_push();
+    shop.start_pool(2, PoolKind::Processes, 1);
+    shop.put("new", &[], 1).unwrap();
+    shop.put("old", &[], 1).unwrap();
+    let new = shop.only_push();
+    assert_eq!(
+        (new.pool, shop.refuse(&new), shop.refuse(&new)),
+        (2, Passed::Returned, Passed::Stale)
+    );
+    let old = shop.only_push();
+    assert_eq!((old.pool, &*old.payload), (2, "old"));
+    shop.ack(old.lease, 0);
+    for _ in 0..300 {
+        shop.stage.advance(1_000);
+        assert!(shop.pushed().is_empty(), "the idle pool does not get it again");
+    }
+    shop.ack(long.lease, 0);
+    let new = shop.only_push();
+    assert_eq!((new.pool, new.deliveries, shop.refuse(&new)), (1, 1, Passed::Last));
+    shop.nack(new.lease, 1);
+    shop.stage.advance(5);
+    let retry = shop.only_push();
+    assert_eq!((retry.deliveries, shop.refuse(&retry)), (2, Passed::Returned), "all try again");
+}
+
+#[test]
+fn jobs_that_were_lost_twice_with_one_process_run_apart() {
+    for (kind, together) in [(PoolKind::SharedProcess, 1), (PoolKind::Processes, 8)] {
+        let mut shop = Shop::new("");
+        shop.put("job", &[], 8).unwrap();
+        for pool in 1..3 {
+            shop.start_pool(pool, kind, 8);
+            let jobs = shop.pushed();
+            assert_eq!(jobs.len(), 8);
+            jobs.iter().for_each(|job| shop.begin(job));
+            shop.lose_pool(pool);
+            shop.stage.advance(60_000);
+        }
+        shop.start_pool(3, kind, 8);
+        assert_eq!(shop.pushed().len(), together, "{kind:?}");
+    }
+}
+
+#[test]
+fn each_final_failure_is_followed_by_one_job_even_in_a_full_queue() {
+    let options = QueueOptions {
+        messages_max: 1,
+        deliveries_max: 1,
+        dead_letter_expired: true,
+        ..QueueOptions::default()
+    };
+    let job = [id("7"), tenant("t"), header(TASK, "mail"), header(ON_FAILURE, "alarm")];
+    type End = fn(&mut Shop);
+    let reject: End = |shop| {
+        let (lease, _) = shop.take(1);
+        shop.nack(lease, DEAD_LETTER);
+    };
+    let ends: [(End, u32, &str); 3] = [
+        (reject, 1, "a worker rejected it"),
+        (|shop| shop.take(1).1.clear(), 1, "a worker got it, and did not acknowledge it"),
+        (|_| (), 0, "its time to live has ended"),
+    ];
+    for (end, attempts, error) in ends {
+        for are_letters_refused in [false, true] {
+            let mut shop = Shop::with("", options);
+            if are_letters_refused && attempts > 0 {
+                let full =
+                    QueueOptions { deliveries_max: 0, dead_letter_expired: false, ..options };
+                let letters = shop.stage.declare("q.dead", full);
+                shop.stage.put(letters, &["earlier"]);
+            }
+            let ttl = Attribute::TimeToLiveMs(if attempts == 0 { 1_000 } else { 999_000 });
+            shop.put("to Ada", &[&job[..], &[ttl]].concat(), 1).unwrap();
+            end(&mut shop);
+            (0..60).for_each(|_| shop.stage.advance(1_000));
+            let (failed, headers) = shop.failure();
+            let expected = FailedJob {
+                queue: "q".into(),
+                id: Some("7".into()),
+                task: Some("mail".into()),
+                attempts,
+                error: error.into(),
+                payload: Some("to Ada".into()),
+                payload_base64: None,
+            };
+            assert_eq!((failed, headers), (expected, vec!["task=alarm".into(), "tenant=t".into()]));
+            (0..60).for_each(|_| shop.stage.advance(1_000));
+            assert!(!shop.stage.store.put_failure_jobs(shop.stage.now), "it has no handler");
+        }
+    }
+    let mut shop = Shop::with("", options);
+    shop.put(&"\n".repeat(60_000), &job, 1).unwrap();
+    reject(&mut shop);
+    assert_eq!(shop.failure().0.payload, None, "it would not fit");
+}
+
+proptest! {
+    /// Pool `p` can run the jobs whose number has the bit `p`. Pools come and go.
+    #[test]
+    fn a_job_fails_only_if_no_pool_can_run_it(
+        is_weighted: bool,
+        steps in prop::collection::vec((0..12_u8, any::<u32>()), 0..200),
+    ) {
+        let priority = PriorityOrder::ALL[usize::from(is_weighted)];
+        let options = QueueOptions { priority, deliveries_max: 0, ..QueueOptions::default() };
+        let mut run = Run::new(Shop::with("", options));
+        steps.into_iter().for_each(|step| run.act(step));
+        (0..3).for_each(|bit| run.start(bit, 2));
+        for _ in 0..2_000 {
+            run.act((if run.held.is_empty() { 8 } else { 4 }, 11_000));
+        }
+        prop_assert_eq!(run.unfinished, BTreeSet::new());
+    }
+}
+
+struct Run {
+    shop: Shop,
+    /// The peer of the pool with each bit, and the last peer.
+    pools: BTreeMap<u64, u64>,
+    peers: u64,
+    held: Vec<Held>,
+    unfinished: BTreeSet<u64>,
+    puts: u64,
+}
+
+impl Run {
+    fn new(shop: Shop) -> Self {
+        let (pools, peers, held, unfinished, puts) = Default::default();
+        Self { shop, pools, peers, held, unfinished, puts }
+    }
+
+    fn start(&mut self, bit: u64, credit: u32) {
+        self.peers += 1;
+        let peer = 4 * self.peers + bit;
+        if *self.pools.entry(bit).or_insert(peer) == peer {
+            let kinds = [PoolKind::Processes, PoolKind::SharedProcess];
+            self.shop.start_pool(peer, kinds[bit as usize % 2], credit);
+        }
+    }
+
+    fn act(&mut self, (what, bits): (u8, u32)) {
+        let pick = |shift: u32, count: u32| (bits >> shift) % count;
+        let name = |shift| ["a", "b"][pick(shift, 2) as usize];
+        match what {
+            0..4 => {
+                self.puts += 1;
+                let job = 8 * self.puts + u64::from(pick(0, 8));
+                let attributes = [
+                    (pick(3, 4) == 0).then(|| tenant(name(5))),
+                    (pick(6, 4) == 0).then(|| Attribute::Key(name(8).as_bytes())),
+                    (pick(9, 4) == 0).then(|| header(SESSION, name(11))),
+                    (pick(12, 4) == 0).then_some(Attribute::Priority(3)),
+                ];
+                let attributes = Vec::from_iter(attributes.into_iter().flatten());
+                self.shop.put(&job.to_string(), &attributes, 1).unwrap();
+                self.unfinished.insert(job);
+            }
+            4..8 if !self.held.is_empty() => {
+                let job = self.held.remove(bits as usize % self.held.len());
+                self.finish(&job);
+            }
+            8 => self.shop.stage.advance(pick(0, 12_000).into()),
+            9 | 10 => self.start(pick(0, 3).into(), 1 + pick(2, 3)),
+            11 => {
+                let Some(peer) = self.pools.remove(&pick(0, 3).into()) else { return };
+                self.held.iter().filter(|it| it.pool == peer).for_each(|it| self.shop.begin(it));
+                self.held.retain(|it| it.pool != peer);
+                self.shop.lose_pool(peer);
+            }
+            _ => {}
+        }
+        self.held.extend(self.shop.pushed());
+    }
+
+    fn finish(&mut self, held: &Held) {
+        let job: u64 = held.payload.parse().unwrap();
+        let can_run = |bit: &u64| job >> bit & 1 == 1;
+        if !can_run(&(held.pool % 4)) {
+            match self.shop.refuse(held) {
+                Passed::Returned => return,
+                passed => assert_eq!(passed, Passed::Last),
+            }
+            assert!(!self.pools.keys().any(can_run), "job {job} with pools {:?}", self.pools);
+        }
+        self.shop.ack(held.lease, held.index);
+        assert!(self.unfinished.remove(&job), "job {job} has ended twice");
+    }
+}

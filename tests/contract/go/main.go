@@ -1,0 +1,115 @@
+// The Go peer of the contract: see ../README.md.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"ringway"
+)
+
+type step struct {
+	Queue, Put, Task, Key                    string
+	Args                                     []json.RawMessage
+	Priority, Attempts, Concurrency, Version int
+	TimeoutMS                                time.Duration `json:"timeout_ms"`
+	DrainMS                                  time.Duration `json:"drain_ms"`
+	OnFailure                                string        `json:"on_failure"`
+}
+
+type call struct {
+	Task string            `json:"task"`
+	Args []json.RawMessage `json:"args"`
+}
+
+func main() {
+	var s step
+	if err := errors.Join(json.Unmarshal([]byte(os.Args[1]), &s), s.run()); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func (s *step) run() error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	client, err := ringway.Connect(ctx, os.Getenv("RINGWAY_ADDRESS"))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	q, err := client.Declare(ctx, s.Queue)
+	if err != nil {
+		return err
+	}
+	if s.Put == "" {
+		return q.Work(ctx, s.Concurrency, s.handle, ringway.DrainTimeout(s.DrainMS*time.Millisecond))
+	}
+	payload, err := json.Marshal(call{s.Task, s.Args})
+	if err != nil {
+		return err
+	}
+	_, err = q.Put(ctx, payload, ringway.JobID(s.Put), ringway.Task(s.Task), ringway.Key(s.Key),
+		ringway.Priority(s.Priority), ringway.AttemptsMax(s.Attempts),
+		ringway.Timeout(s.TimeoutMS*time.Millisecond), ringway.OnFailure(s.OnFailure))
+	return err
+}
+
+func (s *step) handle(ctx context.Context, job *ringway.Job) error {
+	var c call
+	if err := json.Unmarshal(job.Payload, &c); err != nil {
+		return ringway.Reject(err)
+	}
+	switch task := job.Task(); {
+	case task == "echo":
+		job.SetResult(c.Args[0])
+	case task == "new" && s.Version == 2:
+	case task == "alarm":
+		failed, err := job.FailedJob()
+		return errors.Join(err, note("alarms", fmt.Sprintf("%s %q", failed.ID, failed.Error)))
+	case task == "run":
+		var id, does string
+		err := errors.Join(json.Unmarshal(c.Args[0], &id), json.Unmarshal(c.Args[1], &does))
+		return errors.Join(err, note("runs", id), do(ctx, does))
+	default:
+		return ringway.Refuse(fmt.Errorf("no task %s", task))
+	}
+	return nil
+}
+
+func do(ctx context.Context, does string) error {
+	switch does {
+	case "fail":
+		return errors.New("it has failed")
+	case "reject":
+		return ringway.Reject(errors.New("it was rejected"))
+	case "crash":
+		time.Sleep(300 * time.Millisecond)
+		os.Exit(1)
+	case "outlast":
+		time.Sleep(time.Second)
+	case "wait", "obey":
+		for _, err := os.Stat("open"); err != nil; _, err = os.Stat("open") {
+			if does == "obey" && ctx.Err() != nil {
+				return ctx.Err()
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+	return nil
+}
+
+func note(name, line string) error {
+	file, err := os.OpenFile(name, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteString(line + "\n")
+	return errors.Join(err, file.Close())
+}

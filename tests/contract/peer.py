@@ -1,0 +1,69 @@
+"""The Python peer of the contract: see README.md. `ringway work` runs the tasks of `app`."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from typing import Any
+
+import ringway
+
+STEP = json.loads(os.environ["STEP"])
+app = ringway.Tasks(STEP["queue"], track=None)
+
+
+def note(name: str, line: str) -> None:
+    with open(name, "ab", buffering=0) as file:
+        file.write(f"{line}\n".encode())
+
+
+@app.task
+def echo(value: Any) -> Any:
+    return value
+
+
+@app.task
+def alarm(failed: ringway.FailedJob) -> None:
+    note("alarms", f"{failed.id} {failed.error!r}")
+
+
+@app.task
+def run(id: str, does: str) -> None:
+    note("runs", id)
+    if does == "fail":
+        raise OSError("it has failed")
+    if does == "reject":
+        raise ringway.Reject("it was rejected")
+    if does == "crash":
+        time.sleep(0.3)
+        os._exit(1)
+    if does == "outlast":
+        time.sleep(1)
+    while does in ("wait", "obey") and not os.path.exists("open"):
+        if does == "obey" and ringway.current_job().cancelled:
+            raise OSError("it was told to stop")
+        time.sleep(0.02)
+
+
+if STEP.get("version", 2) == 2:
+    app.task(lambda: None, name="new")
+
+
+def put() -> None:
+    retries = STEP["attempts"] - 1 if "attempts" in STEP else None
+    task = ringway.Tasks(STEP["queue"], track=None).task(
+        lambda *args: None, name=STEP["task"], retries=retries
+    )
+    options = {name: STEP[name] for name in ("key", "priority", "on_failure") if name in STEP}
+    timeout = STEP["timeout_ms"] / 1000 if "timeout_ms" in STEP else None
+    task.options(id=STEP["put"], timeout=timeout, **options).put(*STEP["args"])
+
+
+if __name__ == "__main__":
+    if "put" in STEP:
+        put()
+    elif "rename" in STEP:
+        app.queue.rename(STEP["rename"])
+    else:
+        app.work(STEP["concurrency"], drain=STEP["drain_ms"] / 1000)

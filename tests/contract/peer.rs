@@ -1,0 +1,116 @@
+//! The Rust peer of the contract: see `README.md`.
+
+use std::error::Error;
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+use std::time::Duration;
+use std::{env, io, process, thread};
+
+use ringway_client::{Batch, Client, Failure, NewMessage, Options, Queue, Running};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use signal_hook::consts::SIGTERM;
+use signal_hook::iterator::Signals;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Step {
+    queue: String,
+    put: Option<String>,
+    rename: Option<String>,
+    task: String,
+    args: Vec<Value>,
+    key: Option<String>,
+    priority: u8,
+    attempts: Option<u32>,
+    timeout_ms: Option<u64>,
+    on_failure: Option<String>,
+    concurrency: usize,
+    version: u8,
+    drain_ms: u64,
+}
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let step: Step = serde_json::from_str(&env::args().nth(1).unwrap_or_default())?;
+    let client = Client::connect(&env::var("RINGWAY_ADDRESS")?, &Options::default())?;
+    let queue = client.queue(&step.queue);
+    queue.declare(None)?;
+    if let Some(name) = &step.rename {
+        client.rename_or_move(queue.id()?, name)?;
+        return Ok(());
+    }
+    if let Some(id) = &step.put {
+        return put(&queue, id, &step);
+    }
+    let work = queue.work(step.concurrency, move |job| handle(&job, step.version));
+    let (drain, mut signals) = (work.drain(), Signals::new([SIGTERM])?);
+    thread::spawn(move || signals.forever().for_each(|_| drain.begin()));
+    Ok(work.drain_timeout(Duration::from_millis(step.drain_ms)).run()?)
+}
+
+fn put(queue: &Queue, id: &str, step: &Step) -> Result<(), Box<dyn Error>> {
+    let payload = json!({ "task": step.task, "args": step.args }).to_string();
+    let mut job = NewMessage::new(payload).id(id).task(&step.task).priority(step.priority);
+    if let Some(key) = &step.key {
+        job = job.key(key.as_str());
+    }
+    if let Some(attempts) = step.attempts {
+        job = job.attempts_max(attempts);
+    }
+    if let Some(ms) = step.timeout_ms {
+        job = job.timeout(Duration::from_millis(ms));
+    }
+    if let Some(task) = &step.on_failure {
+        job = job.on_failure(task);
+    }
+    let mut batch = Batch::default();
+    batch.add(&job)?;
+    queue.put_batch(&batch)?;
+    Ok(())
+}
+
+fn handle(job: &Running, version: u8) -> Result<String, Failure> {
+    let call: Value = serde_json::from_slice(job.payload())?;
+    let text = |index: usize| call["args"][index].as_str().unwrap_or_default();
+    match job.task().unwrap_or_default() {
+        "echo" => return Ok(call["args"][0].to_string()),
+        "new" if version == 2 => {}
+        "alarm" => {
+            let failed = job.failed_job()?;
+            note("alarms", &format!("{} {:?}", failed.id.unwrap_or_default(), failed.error))?;
+        }
+        "run" => {
+            note("runs", text(0))?;
+            act(job, text(1))?;
+        }
+        task => return Err(Failure::refuse(format!("no task {task}"))),
+    }
+    Ok(String::new())
+}
+
+fn act(job: &Running, does: &str) -> Result<(), Failure> {
+    match does {
+        "fail" => return Err("it has failed".into()),
+        "reject" => return Err(Failure::reject("it was rejected")),
+        "crash" => {
+            thread::sleep(Duration::from_millis(300));
+            process::exit(1);
+        }
+        "outlast" => thread::sleep(Duration::from_secs(1)),
+        "wait" | "obey" => {
+            while !Path::new("open").exists() {
+                if does == "obey" && job.is_cancelled() {
+                    return Err("it was told to stop".into());
+                }
+                thread::sleep(Duration::from_millis(20));
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn note(file: &str, line: &str) -> io::Result<()> {
+    File::options().append(true).create(true).open(file)?.write_all(format!("{line}\n").as_bytes())
+}
