@@ -1,5 +1,7 @@
 //! The layers of the shards and of the queues: a module imports only from those below its own.
 
+use std::collections::BTreeMap;
+
 use super::source::{File, repository};
 use super::{complain, shows, words};
 
@@ -22,7 +24,8 @@ const LAYERS: &[&[&str]] = &[
 const QUEUE_LAYERS: &[&[&str]] = &[
     &["history", "listing", "invariants"],
     &["stores"],
-    &["replay", "accounts"],
+    &["replay"],
+    &["accounts"],
     &["jobs"],
     &["operations"],
     &["store"],
@@ -34,6 +37,8 @@ const QUEUE_LAYERS: &[&[&str]] = &[
 ];
 
 const QUEUE: &str = "crates/queue/src/";
+/// The methods through which `operations` may reach the layer above.
+const HOOKS: &str = "crates/queue/src/jobs/hooks.rs";
 const CRATES: [(&str, &[&[&str]]); 2] = [("shards/src/", LAYERS), (QUEUE, QUEUE_LAYERS)];
 
 /// The module with the public paths of earlier versions. It may name items of any layer. Another
@@ -58,6 +63,49 @@ pub fn layers(file: &File) -> Vec<String> {
         .filter(|(_, other)| *other != own && !is_below(other))
         .map(|(line, other)| format!("{}: '{other}' is not below '{own}' (line {line})", file.path))
         .collect()
+}
+
+/// Finds calls of methods of `Store` that lead into the same layer or a higher one.
+fn upward_calls(files: &[File]) -> Vec<String> {
+    let files = files.iter().filter(|file| file.path.starts_with(QUEUE));
+    let modules = files.filter_map(|file| Some((file, *module_of(file)?.first()?, file.code())));
+    let modules = Vec::from_iter(modules);
+    let (mut homes, mut calls) = (BTreeMap::new(), Vec::new());
+    for (file, module, code) in &modules {
+        let tokens = tokens(code);
+        let (mut depth, mut is_in_store) = (0, false);
+        for (at, &(line, token)) in tokens.iter().enumerate() {
+            let before = |count| at.checked_sub(count).map_or("", |at| tokens[at].1);
+            let is_call = tokens.get(at + 1).is_some_and(|it| ["(", "::"].contains(&it.1));
+            match (before(2), before(1), token) {
+                (first, second, "{") => {
+                    is_in_store |= (first, second) == ("impl", "Store");
+                    depth += 1;
+                }
+                (_, _, "}") => {
+                    depth -= 1;
+                    is_in_store &= depth > 0;
+                }
+                (_, "fn", _) if is_in_store && depth == 1 => {
+                    homes.insert(token, (*file, *module));
+                }
+                ("self", ".", _) if is_in_store && is_call => {
+                    calls.push((file, module, line, token))
+                }
+                ("Self", "::", _) if is_in_store => calls.push((file, module, line, token)),
+                ("store", ".", _) if is_call => calls.push((file, module, line, token)),
+                ("Store", "::", _) => calls.push((file, module, line, token)),
+                _ => {}
+            }
+        }
+    }
+    let upward = calls.into_iter().filter_map(|(file, own, line, method)| {
+        let (home, other) = *homes.get(method)?;
+        let is_hook = home.path == HOOKS && *own == "operations";
+        (!is_hook && other != *own && layer_of(file, other) <= layer_of(file, own))
+            .then(|| format!("{}: '{method}' of '{other}' is not below (line {line})", file.path))
+    });
+    upward.collect()
 }
 
 /// Finds files, sockets, threads and clocks in the queues.
@@ -192,6 +240,25 @@ fn a_data_structure_knows_neither_the_store_nor_the_outside() {
     shows(layers, path, "use crate::store::Store;", "use crate::log::Log;");
     shows(layers, path, "use crate::Store;", "use crate::clock::Now;");
     shows(queue_without_io, path, "use std::{fs, mem};", "use std::mem;");
+}
+
+#[test]
+fn methods_of_the_store_call_upward_only_through_hooks() {
+    assert_eq!(upward_calls(&repository()), [""; 0]);
+    let count = |caller: &str, code: &str| {
+        let files = [
+            File::new(HOOKS, "impl Store { fn on_put() {} }"),
+            File::new("crates/queue/src/jobs/steps.rs", "impl Store { fn offer() {} }"),
+            File::new(&format!("{QUEUE}{caller}"), code),
+        ];
+        upward_calls(&files).len()
+    };
+    assert_eq!(count("operations/put.rs", "impl Store { fn f() { self\n.offer(); } }"), 1);
+    assert_eq!(count("operations/put.rs", "fn f() { store.offer(); g(Store::offer) }"), 2);
+    assert_eq!(count("operations/put.rs", "impl Store { fn f() { self.on_put(); } }"), 0);
+    assert_eq!(count("store.rs", "impl Store { fn f() { self.on_put(); } }"), 1);
+    assert_eq!(count("operations/put.rs", "impl Turn { fn f() { self.offer(); } }"), 0);
+    assert_eq!(count("replay.rs", "impl Store { fn f() { self.offer(); } }"), 0);
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! What a store does for jobs, schedules, workflows and moves.
 
-pub(crate) mod attempts;
-pub(crate) mod failures;
 pub(crate) mod history;
+mod hooks;
 pub(crate) mod letters;
 pub(crate) mod limits;
 pub(crate) mod listing;

@@ -1,6 +1,7 @@
 //! What a store does with queues and messages.
 
 pub(crate) mod answers;
+pub(crate) mod attempts;
 pub(crate) mod blobs;
 pub(crate) mod browse;
 pub(crate) mod clear;
@@ -21,6 +22,7 @@ pub(crate) mod remove;
 pub(crate) mod scheduled;
 pub(crate) mod series;
 pub(crate) mod settle;
+mod sleepers;
 pub(crate) mod suspects;
 pub(crate) mod take;
 pub(crate) mod turns;

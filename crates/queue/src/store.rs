@@ -148,6 +148,26 @@ impl Store {
             dead_letter: Vec::new(),
         }
     }
+
+    /// Returns true if changes of a queue's messages are recorded, so that replies to requests for
+    /// them may have to wait.
+    #[inline]
+    pub fn is_recorded(&self, queue: QueueId) -> bool {
+        let Some(recorded) = &self.segments.changes.recorded else { return false };
+        recorded.levels.get(&(queue.slot() as u32)).is_none_or(|level| !level.is_memory())
+    }
+
+    /// Returns true if changes were recorded since the last call of [`Store::append_changes`].
+    #[inline]
+    pub fn has_changes(&self) -> bool {
+        let recorded = self.segments.changes.recorded.as_ref();
+        recorded.is_some_and(|recorded| !recorded.bytes.is_empty())
+    }
+
+    /// Returns true if the queue belongs to a workflow.
+    pub fn has_workflow(&self, queue: QueueId) -> bool {
+        self.workflows.all.contains_key(&(queue.slot() as u32)) && self.catalog.get(queue).is_ok()
+    }
 }
 
 /// The configuration of a [`Store`].

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use ringway_jobs::words::{Controls, State, Watched};
+use ringway_jobs::words::{Controls, State, Watched, from_json};
 use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::{Code, QueueId, Rejection};
 
 use crate::clock::{Now, deadline_ns};
 use crate::log::changes::job::Job;
 use crate::log::changes::{Change, UNFIT};
-use crate::log::timers::{Timer, arm_earlier};
 use crate::state::control::jobs::TOGETHER_MAX;
 use crate::state::control::limits::Limits;
 use crate::state::control::tracking;
@@ -89,16 +88,6 @@ impl Store {
         })
     }
 
-    /// Arms the timer for a group whose waiting consumer has got nothing, if time will change that.
-    #[inline]
-    pub(crate) fn watch_limits(&mut self, slot: u32, group: usize, now: Now) {
-        if let Some(control) = &mut self.catalog.at_mut(slot).control
-            && let Some(at_ns) = control.limiter(group).next_chance_ns(now.ns)
-        {
-            self.wake_control_at(slot, at_ns);
-        }
-    }
-
     /// Arms the timer for the next schedule, and for the next outcome to forget.
     pub(crate) fn watch_control(&mut self, slot: u32, now: Now) {
         let control = self.catalog.at_mut(slot).control();
@@ -112,11 +101,6 @@ impl Store {
         if let Some(in_ms) = looks.into_iter().flatten().min() {
             self.wake_control_at(slot, deadline_ns(now.ns, in_ms.clamp(1, u32::MAX.into()) as u32));
         }
-    }
-
-    pub(super) fn wake_control_at(&mut self, slot: u32, at_ns: u64) {
-        let timer = &mut self.catalog.at_mut(slot).control().timer;
-        arm_earlier(&mut self.wheel, timer, at_ns, Timer::Control(slot));
     }
 
     /// Handles the timer of a queue's job control.
@@ -176,10 +160,27 @@ impl Store {
         }
     }
 
-    /// Forgets the limits and turns of a deleted group.
-    pub(crate) fn forget_limiter(&mut self, slot: u32, group: usize) {
-        let control = self.catalog.at_mut(slot).control.as_mut();
-        control.and_then(|it| it.limiters.get_mut(group)).map(Option::take);
+    /// Applies a recorded change of a queue's features.
+    pub(crate) fn apply_features(
+        &mut self,
+        slot: u32,
+        change: Change<'_>,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let queue = self.catalog.at_mut(slot);
+        match change {
+            Change::Settings { settings, .. } => {
+                queue.apply_settings(from_json(settings).or(Err(UNFIT))?);
+                Ok(())
+            }
+            Change::Controlled { controls, .. } => {
+                let limits: Controls = from_json(controls).or(Err(UNFIT))?;
+                let features = &mut queue.featured().features;
+                *features = std::mem::take(features).with_limits(limits.clone());
+                self.set_limits(slot, &limits, now).or(Err(UNFIT))
+            }
+            _ => Err(UNFIT),
+        }
     }
 }
 

@@ -8,6 +8,7 @@
 mod arrivals;
 mod dead_letters;
 mod released;
+mod storing;
 
 use ringway_jobs::moves::{self, Plan, Source, Task};
 use ringway_jobs::queues::{MoveState, MoveTask, Order};

@@ -213,6 +213,15 @@ impl Store {
         self.steps.withdrawn.retain(|(queue, _), _| *queue != id);
         self.callers.told.remove_queue(id);
     }
+
+    /// Ends messages of a group that no longer count as leased.
+    #[inline]
+    pub(crate) fn end_unleased(&mut self, holder: GroupSlot, piece: Piece, end: End) {
+        match self.steps.has_withdrawn(self.catalog.at(holder.slot).id, &piece) {
+            true => self.end_withdrawn(holder, piece, end),
+            false => self.end_as_asked(holder, piece, end),
+        }
+    }
 }
 
 /// A workflow's question about an attempt of a step.

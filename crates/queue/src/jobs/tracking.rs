@@ -17,7 +17,7 @@ use crate::state::control::tracking::{Putting, note_error};
 use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::End;
-use crate::state::placements::{Scratch, Stored};
+use crate::state::placements::Scratch;
 use crate::store::Store;
 
 /// Errors and progress are shortened to this many bytes.
@@ -45,20 +45,6 @@ impl Report {
 
 /// Gives the messages of a put their jobs.
 impl Store {
-    /// Like [`Store::put_at_once`], for messages that come from a queue.
-    pub(crate) fn put_as(
-        &mut self,
-        putting: Putting,
-        put: &Put<'_>,
-        now: Now,
-        stored: &mut Stored,
-    ) -> Result<(), Rejection> {
-        self.controlled.putting = putting;
-        let outcome = self.put_at_once(put, now, stored);
-        self.controlled.putting = Putting::New;
-        outcome
-    }
-
     /// Returns true if messages with these attributes become jobs or instances in a queue, so that
     /// they need their owner.
     pub fn needs_owner(&self, queue: QueueId, tags: Tags) -> bool {

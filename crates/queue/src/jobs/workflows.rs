@@ -45,11 +45,6 @@ fn clocks(now: Now) -> Clocks {
 }
 
 impl Store {
-    /// Returns true if the queue belongs to a workflow.
-    pub fn has_workflow(&self, queue: QueueId) -> bool {
-        self.workflows.all.contains_key(&(queue.slot() as u32)) && self.catalog.get(queue).is_ok()
-    }
-
     /// Returns true if the workflow of a queue has an instance with this id that may still end
     /// by itself.
     pub(crate) fn has_running_instance(&self, queue: QueueId, id: &str) -> bool {
@@ -62,17 +57,6 @@ impl Store {
         let entry = self.workflows.lend(&mut self.catalog, slot);
         let name = self.catalog.at(slot).name.as_str().strip_suffix(SUFFIX).unwrap_or_default();
         entry.is_some_and(|it| it.workflow.await_instance(name, &wait.id, wait.known.is_some()))
-    }
-
-    /// Refuses consumers that would take the results of steps away from a workflow.
-    #[inline]
-    pub fn check_consumer(&self, queue: QueueId, group: GroupId) -> Result<(), Rejection> {
-        if !self.workflows.all.is_empty() && group == GroupId::DEFAULT && self.has_workflow(queue) {
-            let sentence = "the workflow itself takes the messages of this queue: browse them, or \
-                create another group";
-            return Err(Rejection::new(Code::InvalidOption, sentence));
-        }
-        Ok(())
     }
 
     /// Carries out a request about a workflow, and returns the reply. The first definition assigns

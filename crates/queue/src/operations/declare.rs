@@ -68,7 +68,7 @@ impl Store {
             let (options, name) = (*options, name.as_str());
             self.segments.changes.record(|| Change::Declared { queue: id, part, options, name });
             self.begin_use(id);
-            self.adopt_letters(id.slot() as u32, 0);
+            self.on_declared(id);
         }
         Ok((id, made))
     }
@@ -229,7 +229,7 @@ impl Store {
             let sentence = "the name that its dead-letter queue would get is too long, or taken";
             return Err(Rejection::new(Code::Conflict, sentence));
         }
-        self.note_former_name(slot);
+        self.on_renaming(slot);
         self.give_name(slot, name);
         if let (Some(dead_letters), Some(name)) = (dead_letters, dead_letters_name) {
             self.give_name(dead_letters, name);

@@ -7,12 +7,12 @@ use ringway_jobs::definition::{
     Definition, Features, OPTIONS, Patch, UNLIMITED, lift_default_limits,
 };
 use ringway_jobs::interval_ns;
-use ringway_jobs::words::{Controls, from_json, to_json};
+use ringway_jobs::words::Controls;
 use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
 use ringway_workflows::{Refused, SUFFIX};
 
 use crate::clock::Now;
-use crate::log::changes::{Change, UNFIT};
+use crate::log::changes::Change;
 use crate::state::catalog::{before_lift, defaults_for, fit};
 use crate::state::features::{JSON_BYTES_MAX, TOO_LONG};
 use crate::store::Store;
@@ -113,22 +113,7 @@ impl Store {
         if new.features == old.features {
             return Ok(());
         }
-        let (settings, limits) = (&new.features.settings_json(), new.features.limits());
-        if let Some(former) = &old.features.dead_letters
-            && new.features.dead_letters.as_ref() != Some(former)
-        {
-            self.note_former_target(slot, former.clone(), now);
-        }
-        self.catalog.at_mut(slot).featured().features = new.features;
-        if *settings != old.features.settings_json() {
-            self.record_settings(slot);
-            self.watch_moves(slot, now);
-        }
-        if limits != old.features.limits() {
-            let controls = &to_json(&limits);
-            self.segments.changes.record(|| Change::Controlled { queue: slot, controls });
-            self.change_limits(id, &limits, now);
-        }
+        self.on_defined(id, &old.features, new.features, now);
         Ok(())
     }
 
@@ -158,7 +143,7 @@ impl Store {
         Ok(lifts)
     }
 
-    fn record_settings(&mut self, slot: u32) {
+    pub(crate) fn record_settings(&mut self, slot: u32) {
         let settings = &self.catalog.at(slot).settings_json();
         self.segments.changes.record(|| Change::Settings { queue: slot, settings });
     }
@@ -166,29 +151,6 @@ impl Store {
     /// Returns the controls of a queue.
     pub fn controls(&self, id: QueueId) -> Result<Controls, Rejection> {
         Ok(self.catalog.get(id)?.features().map(Features::controls).unwrap_or_default())
-    }
-
-    /// Applies a recorded change of a queue's features.
-    pub(crate) fn apply_features(
-        &mut self,
-        slot: u32,
-        change: Change<'_>,
-        now: Now,
-    ) -> Result<(), Rejection> {
-        let queue = self.catalog.at_mut(slot);
-        match change {
-            Change::Settings { settings, .. } => {
-                queue.apply_settings(from_json(settings).or(Err(UNFIT))?);
-                Ok(())
-            }
-            Change::Controlled { controls, .. } => {
-                let limits: Controls = from_json(controls).or(Err(UNFIT))?;
-                let features = &mut queue.featured().features;
-                *features = std::mem::take(features).with_limits(limits.clone());
-                self.set_limits(slot, &limits, now).or(Err(UNFIT))
-            }
-            _ => Err(UNFIT),
-        }
     }
 }
 

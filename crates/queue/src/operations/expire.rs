@@ -52,9 +52,9 @@ impl Store {
                 Timer::Idle(slot) => self.look_at_use(slot, now),
                 Timer::Memory(slot) => self.look_at_memory(slot, now),
                 Timer::Blob(slot) => self.look_at_blob(slot, now),
-                Timer::Workflow(slot) => self.wake_workflow(slot),
-                Timer::Control(slot) => self.wake_control(slot, now),
-                Timer::Moves(slot) => self.wake_moves(slot, now),
+                Timer::Workflow(_) | Timer::Control(_) | Timer::Moves(_) => {
+                    self.on_timer(timer, now)
+                }
                 Timer::Rations => self.rationed.has_timer = false,
                 Timer::Suspects => self.look_at_suspects(now),
                 Timer::Lease(slot) => left = left.saturating_sub(self.run_out(slot, now)),

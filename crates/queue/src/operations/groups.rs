@@ -147,7 +147,7 @@ impl Store {
     pub(crate) fn remove_group(&mut self, id: QueueId, index: usize) {
         let slot = id.slot() as u32;
         self.finish_purges(id);
-        self.hand_on_jobs(slot, index);
+        self.on_deleting_group(slot, index);
         let queue = self.catalog.at_mut(slot);
         // Save the counters before the group's messages end, because these messages must not count
         // as purged.
@@ -170,6 +170,12 @@ impl Store {
         self.segments.changes.record(|| change);
         queue.check();
         self.stir(id, self.uses.clock_ns);
+    }
+
+    /// Forgets the limits and turns of a deleted group.
+    fn forget_limiter(&mut self, slot: u32, group: usize) {
+        let control = self.catalog.at_mut(slot).control.as_mut();
+        control.and_then(|it| it.limiters.get_mut(group)).map(Option::take);
     }
 }
 

@@ -66,8 +66,7 @@ impl Store {
         match want {
             Want::Window(id) => self.begin_window(*id).or_else(|| self.end_want(*id).and(None)),
             Want::Blob(id, from, to) => self.segments.blobs.begin_load(BlobId(*id), *from, *to),
-            Want::Instance(queue, id) => self.begin_instance(*queue, id),
-            Want::Notes(queue, ids, are_all) => self.begin_notes(*queue, ids, *are_all),
+            Want::Instance(..) | Want::Notes(..) => self.on_load(want),
         }
     }
 
@@ -128,15 +127,7 @@ impl Store {
                 let memory = lost.is_empty().then_some(load.memory);
                 self.segments.blobs.end_load(BlobId(*id), *from, memory);
             }
-            Want::Instance(queue, id) if load.records.is_empty() => {
-                self.end_instance(*queue, id, lost.is_empty().then_some(load));
-            }
-            Want::Instance(..) | Want::Notes(..) => {
-                self.segments
-                    .cache
-                    .iter()
-                    .for_each(|it| it.records.borrow_mut().end_load(&load, lost));
-            }
+            Want::Instance(..) | Want::Notes(..) => self.on_loaded(want, load, lost),
         }
         Vec::new()
     }

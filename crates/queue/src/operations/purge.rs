@@ -116,9 +116,8 @@ impl Store {
     pub fn delete(&mut self, id: QueueId) -> Result<u64, Rejection> {
         let messages = self.catalog.get(id)?.logs.live();
         let slot = id.slot() as u32;
-        self.remove_replaced_letters(slot);
+        self.on_deleting(id);
         self.forget_use(slot);
-        self.forget_messages(id);
         self.catalog.delete(id)?;
         self.segments.changes.record(|| Change::Deleted { queue: slot });
         self.segments.live -= messages;
@@ -141,8 +140,7 @@ impl Store {
                 self.discarded.add(delayed);
             }
         }
-        self.discard_workflow(slot);
-        self.discard_control(slot);
+        self.on_deleted(slot);
         self.take_apart(slot);
         Ok(messages)
     }

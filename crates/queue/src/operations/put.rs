@@ -21,6 +21,7 @@ use crate::log::piece::{Alike, walk};
 use crate::log::segments::{Segments, segment_bytes};
 use crate::log::timers::Timer;
 use crate::origin::Origin;
+use crate::state::control::tracking::Putting;
 use crate::state::dedup::producers::Seen;
 use crate::state::free::{Wanted, make_room};
 use crate::state::placements::{Admission, Part, Placement, Scratch, Stored};
@@ -163,6 +164,20 @@ impl Store {
         }
         stored.set_whole(first_sequence, records.count());
         Ok(())
+    }
+
+    /// Like [`Store::put_at_once`], for messages that come from a queue.
+    pub(crate) fn put_as(
+        &mut self,
+        putting: Putting,
+        put: &Put<'_>,
+        now: Now,
+        stored: &mut Stored,
+    ) -> Result<(), Rejection> {
+        self.controlled.putting = putting;
+        let outcome = self.put_at_once(put, now, stored);
+        self.controlled.putting = Putting::New;
+        outcome
     }
 }
 
@@ -462,11 +477,7 @@ impl Store {
         queue.decide(put.records, now, scratch);
         queue.note_tags(put.records.tags());
         queue.review_tenants(&self.segments, put.records.count(), &mut self.discarded);
-        self.place_starts(put, scratch)?;
-        match self.catalog.at(put.queue.slot() as u32).control {
-            None => self.store_placed(put, now, scratch)?,
-            Some(_) => self.store_jobs(put, now, scratch)?,
-        }
+        self.on_placed(put, now, scratch)?;
         self.answer_parts(put, now, scratch, stored)
     }
 

@@ -2,6 +2,7 @@
 //! become dead letters in `dying` and `pending`.
 
 pub(crate) mod dying;
+mod failures;
 mod pending;
 pub(crate) mod returning;
 
@@ -115,20 +116,6 @@ impl Store {
         Settlement { settled: messages, stale: 0, unknown: 0 }
     }
 
-    /// Ends the lease of a move. The named messages are in their new queue, and the rest return.
-    pub fn settle_moved(&mut self, moved: &Settle<'_>, now: Now) {
-        self.note_letters_moved(moved);
-        let outcome = self.settle(moved, now, &mut Vec::new(), End::Acknowledged);
-        let Ok((Settlement { settled, .. }, Some(group))) = outcome else { return };
-        let queue = self.catalog.at_mut(moved.queue.slot() as u32);
-        queue.counters.moved_out += u64::from(settled);
-        queue.groups.at_mut(group).counters.removed += u64::from(settled);
-        queue.check();
-        self.release(moved.queue, moved.lease, now);
-        self.stir(moved.queue, now.ns);
-        self.offer(moved.queue, group);
-    }
-
     /// Rejects messages of a lease. They become ready again after the requested delay or the
     /// queue's back-off, or they become dead letters. Leaves `verdicts` empty if this call settled
     /// all named messages.
@@ -178,7 +165,7 @@ impl Store {
     /// Settles messages of a lease as specified by `end`. Also returns the index of the lease's
     /// group, or `None` if there is no such lease.
     #[inline]
-    fn settle(
+    pub(crate) fn settle(
         &mut self,
         settle: &Settle<'_>,
         now: Now,
@@ -341,22 +328,10 @@ impl Store {
                 _ => {}
             }
         }
-        match queue.control {
-            None => self.end_unleased(holder, piece, end),
-            Some(_) => self.end_controlled(holder, piece, end),
-        }
+        self.on_unleased(holder, piece, end);
     }
 
-    /// Ends messages of a group that no longer count as leased.
-    #[inline]
-    pub(crate) fn end_unleased(&mut self, holder: GroupSlot, piece: Piece, end: End) {
-        match self.steps.has_withdrawn(self.catalog.at(holder.slot).id, &piece) {
-            true => self.end_withdrawn(holder, piece, end),
-            false => self.end_as_asked(holder, piece, end),
-        }
-    }
-
-    /// Like [`Store::end_unleased`], for messages that may return to their group.
+    /// Ends messages that no longer count as leased, and that may return to their group.
     #[inline]
     pub(crate) fn end_as_asked(&mut self, holder: GroupSlot, mut piece: Piece, end: End) {
         match end {

@@ -6,7 +6,7 @@ mod weighted;
 
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::request::Take;
-use ringway_protocol::{Code, PriorityOrder, Rejection};
+use ringway_protocol::{Code, GroupId, PriorityOrder, QueueId, Rejection};
 
 pub(crate) use self::delivery::settle_at_once;
 use self::delivery::{Delivery, Tables};
@@ -302,6 +302,17 @@ impl Store {
                 return Ok(());
             }
         }
+    }
+
+    /// Refuses consumers that would take the results of steps away from a workflow.
+    #[inline]
+    pub fn check_consumer(&self, queue: QueueId, group: GroupId) -> Result<(), Rejection> {
+        if !self.workflows.all.is_empty() && group == GroupId::DEFAULT && self.has_workflow(queue) {
+            let sentence = "the workflow itself takes the messages of this queue: browse them, or \
+                create another group";
+            return Err(Rejection::new(Code::InvalidOption, sentence));
+        }
+        Ok(())
     }
 }
 

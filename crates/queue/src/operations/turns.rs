@@ -20,7 +20,7 @@ use ringway_protocol::{Code, QueueId, Rejection};
 use super::take::check;
 use crate::clock::{Now, deadline_ns};
 use crate::containers::slab::NIL;
-use crate::log::timers::Timer;
+use crate::log::timers::{Timer, arm_earlier};
 use crate::origin::Origin;
 use crate::state::catalog::NO_SUCH_QUEUE;
 use crate::state::groups::GroupSlot;
@@ -223,7 +223,7 @@ impl Store {
                 // Its event may have happened in this turn.
                 self.wake_sleepers();
                 if self.waits[slot].place != Place::Due {
-                    self.end_sleep(slot, now);
+                    self.on_timer(Timer::Wait(slot), now);
                 }
             }
             _ => {
@@ -279,6 +279,21 @@ impl Store {
             self.offer(id, group.into());
         }
         self.stir(id, self.uses.clock_ns);
+    }
+
+    /// Arms the timer for a group whose waiting consumer has got nothing, if time will change that.
+    #[inline]
+    pub(crate) fn watch_limits(&mut self, slot: u32, group: usize, now: Now) {
+        if let Some(control) = &mut self.catalog.at_mut(slot).control
+            && let Some(at_ns) = control.limiter(group).next_chance_ns(now.ns)
+        {
+            self.wake_control_at(slot, at_ns);
+        }
+    }
+
+    pub(crate) fn wake_control_at(&mut self, slot: u32, at_ns: u64) {
+        let timer = &mut self.catalog.at_mut(slot).control().timer;
+        arm_earlier(&mut self.wheel, timer, at_ns, Timer::Control(slot));
     }
 }
 

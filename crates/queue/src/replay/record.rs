@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
 
+use ringway_protocol::SpreadOrder;
 use ringway_protocol::name::REPORTS;
-use ringway_protocol::{QueueId, SpreadOrder};
 
 use super::payloads::write_outlined;
 use crate::clock::Now;
@@ -73,21 +73,6 @@ impl Store {
 
     fn reports(&self) -> u64 {
         self.open(REPORTS).and_then(|id| self.catalog.get(id)).map_or(0, |it| it.logs.live())
-    }
-
-    /// Returns true if changes of a queue's messages are recorded, so that replies to requests for
-    /// them may have to wait.
-    #[inline]
-    pub fn is_recorded(&self, queue: QueueId) -> bool {
-        let Some(recorded) = &self.segments.changes.recorded else { return false };
-        recorded.levels.get(&(queue.slot() as u32)).is_none_or(|level| !level.is_memory())
-    }
-
-    /// Returns true if changes were recorded since the last call of [`Store::append_changes`].
-    #[inline]
-    pub fn has_changes(&self) -> bool {
-        let recorded = self.segments.changes.recorded.as_ref();
-        recorded.is_some_and(|recorded| !recorded.bytes.is_empty())
     }
 
     /// Appends the changes that were recorded since the last call, for [`Store::apply`]. Returns

@@ -51,7 +51,7 @@ impl Store {
     ) {
         let GroupSlot { slot, group } = holder;
         if reason == Reason::Replayed {
-            return self.offer_steps(holder, piece, now);
+            return self.on_replayed(holder, piece, now);
         }
         while piece.count > 0 {
             if let count @ 1.. = self.pending_at_once(holder, &piece) {
@@ -182,9 +182,7 @@ impl Store {
                 let letter = Letter { sequence, died_ms };
                 queue.report_death(&mut self.segments, *group, message, (reason, error), letter);
             }
-            if queue.known_jobs().is_some() {
-                self.watch_control(slot, now);
-            }
+            self.on_died(slot, now);
         });
         for group in groups {
             let counters = &mut self.catalog.at_mut(slot).groups.at_mut(*group).counters;
@@ -244,7 +242,7 @@ impl Store {
         let is_counted = self.catalog.get(id)?.quotas & !self.catalog.at(slot).quotas == 0;
         let leeway = if is_counted { leeway } else { Leeway::None };
         self.put_with(leeway, &Put::new(id, records), now, &mut stored)?;
-        self.watch_moves(slot, now);
+        self.on_dead_letters(slot, now);
         Ok(stored.first_sequence())
     }
 

@@ -113,9 +113,7 @@ impl Store {
             let letter = Letter { sequence: PENDING | one.sequence, died_ms: now.wall_ms };
             queue.report_death(&mut self.segments, holder.group, &one, (reason, error), letter);
         }
-        if queue.known_jobs().is_some() {
-            self.watch_control(holder.slot, now);
-        }
+        self.on_died(holder.slot, now);
         let delayed = self.delayed_of(holder);
         if !delayed.has_pending() {
             let last_ns = std::mem::replace(&mut delayed.retry_ns, deadline_ns(now.ns, NO_ROOM_MS));
