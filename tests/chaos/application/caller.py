@@ -182,6 +182,7 @@ class Producer:
 
         self.user = user
         self.cases: list[str] = []
+        self.kinds = TASKS + ["novel", "novel"] * arguments.deploys
         name = user.prefix + "limited"
         options = {"deliveries_max": 0, "dedup": user.patience, **controlled.CONTROLS}
         self.queue = user.insist(partial(user.client.declare, name, **options))
@@ -195,7 +196,8 @@ class Producer:
         threads, seconds = [], chance.choice([0, 0.4])
         for _ in range(TASKS_AT_ONCE):
             self.cases.append(self.user.new_case())
-            traits = chance.choice(TASKS), chance.choice("abc"), seconds, chance.uniform(0, 0.5)
+            kind = chance.choice(self.kinds)
+            traits = kind, chance.choice("abc"), seconds, chance.uniform(0, 0.5)
             threads.append(threading.Thread(target=self.task, args=(self.cases[-1], *traits)))
             threads[-1].start()
         return threads
@@ -204,8 +206,9 @@ class Producer:
         """Puts a job twice, cancels or replays it if its kind says so, and waits for its end."""
         ledger.note("asked", case=case, kind=kind, session=None)
         # The delay keeps the job unfinished until the second put, which would be ready at once.
+        task = self.app.tasks["novel" if kind == "novel" else "work"]
         first, second = (
-            partial(self.app.tasks["work"].options(id=case, tenant=tenant, delay=delay).put, case)
+            partial(task.options(id=case, tenant=tenant, delay=delay).put, case)
             for delay in ("1d", 0)
         )
         job = self.user.insist(partial(first, kind, seconds))
@@ -290,6 +293,7 @@ def main() -> None:
         parser.add_argument(name, required=True)
     parser.add_argument("--patience", type=float, required=True)
     parser.add_argument("--job-control", action="store_true")
+    parser.add_argument("--deploys", action="store_true")
     arguments = parser.parse_args()
     threading.excepthook = abort
     user = User(arguments)

@@ -1,12 +1,15 @@
 """The tasks of the queue `limited`. src/application/judge/control.rs has the rules for them."""
 
 import asyncio
+import os
 
 import ringway
 
 import ledger
 
 CONTROLS = {"rate": "10/s", "concurrency": 2, "tenant_rate": "4/s", "tenant_concurrency": 1}
+NOVEL_RETRIES = 8
+"""They outlast the time in which the only new pool is killed or frozen."""
 
 
 async def work(case: str, kind: str, seconds: float) -> dict[str, str]:
@@ -20,6 +23,11 @@ async def work(case: str, kind: str, seconds: float) -> dict[str, str]:
         return {"text": f"{kind}({job.id})"}
 
 
+async def novel(case: str, kind: str, seconds: float) -> dict[str, str]:
+    """The task that the old version of the application lacks."""
+    return await work(case, kind, seconds)
+
+
 def tick() -> None:
     """Notes a run of the schedule."""
     job = ringway.current_job()
@@ -31,6 +39,8 @@ def make(queue: str, **connection: str) -> ringway.Tasks:
     tasks = ringway.Tasks(queue, **connection)
     tasks.task(work)
     tasks.task(tick)
+    if os.environ.get("CHAOS_VERSION") != "1":
+        tasks.task(novel, retries=NOVEL_RETRIES)
     return tasks
 
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -29,14 +30,14 @@ def run(job: ringway.Job, work: dict[str, object]) -> Iterator[None]:
         deliveries=job.deliveries,
         tenant=job.headers.get("ringway-tenant", b"").decode(),
         pool=os.environ["CHAOS_POOL"],
-        worker=os.getpid(),
+        worker=threading.get_native_id(),
     )
     failed = True
     try:
         yield
         failed = False
     finally:
-        note("ended", worker=os.getpid(), failed=failed)
+        note("ended", worker=threading.get_native_id(), failed=failed)
 
 
 def mark(case: str, what: str) -> Path:

@@ -1,5 +1,9 @@
-"""The function of the Python pools. worker.js does the same work in JavaScript."""
+"""The function of the Python pools. worker.js does the same work in JavaScript.
 
+As a program, this is a pool of threads with the flags of `ringway work`.
+"""
+
+import argparse
 import json
 import re
 import time
@@ -43,3 +47,20 @@ def work(job: ringway.Job, case: str, step: str, attempt: int) -> str:
         job.progress("half of it")
         return f"{step}({text})".ljust(LONG_BYTES, ".")
     return f"{step}({text})"
+
+
+def main() -> None:
+    """Runs the jobs of a queue until SIGTERM."""
+    parser = argparse.ArgumentParser()
+    for name in ["--queue", "--address", "--token-file", "--drain"]:
+        parser.add_argument(name, required=True)
+    for name in ["--deliveries-max", "-n"]:
+        parser.add_argument(name, type=int, required=True)
+    flags = parser.parse_args()
+    with ringway.connect(flags.address, token_file=flags.token_file) as client:
+        queue = client.open(flags.queue)
+        queue.work(handle, flags.n, attempts=flags.deliveries_max, drain=flags.drain)
+
+
+if __name__ == "__main__":
+    main()

@@ -52,6 +52,10 @@ pub enum Fault {
     KillPool,
     /// A pool stands still for a while.
     StopPool,
+    /// A pool stands still until the server has taken its jobs away.
+    FreezePool,
+    /// The pools of a queue are replaced in turn, some by an old version of the application.
+    Deploy,
     /// A pool is asked to end, and another one comes.
     DrainPool,
     /// A pool is asked to replace its workers.
@@ -103,10 +107,11 @@ impl Fault {
     ];
 
     /// The faults of the application, both on a single server and on a cluster.
-    pub const OF_APPLICATION: [Fault; 11] = [
+    pub const OF_APPLICATION: [Fault; 12] = [
         Fault::KillServer,
         Fault::StopServer,
         Fault::DrainServer,
+        Fault::Deploy,
         Fault::KillPool,
         Fault::StopPool,
         Fault::DrainPool,
@@ -142,6 +147,8 @@ impl Fault {
             Fault::LoseGroup => "majorities of groups killed",
             Fault::KillPool => "pools killed",
             Fault::StopPool => "pools stopped for a while",
+            Fault::FreezePool => "pools frozen",
+            Fault::Deploy => "rolling deploys",
             Fault::DrainPool => "pools drained",
             Fault::ReloadPool => "pools reloaded",
             Fault::KillWorker => "workers killed",

@@ -109,6 +109,9 @@ func handleTask(ctx context.Context, job *ringway.Job) error {
 		note("ticked", fields{"id": job.ID(), "sequence": job.Sequence})
 		return nil
 	}
+	if call.Task == "novel" && os.Getenv("CHAOS_VERSION") == "1" {
+		return ringway.Refuse(fmt.Errorf("there is no task %q", call.Task))
+	}
 	it := work{Case: call.Args[0].(string), Step: call.Args[1].(string), Attempt: 1}
 	if exists(mark(it.Case, "open")) {
 		it.Attempt = 2

@@ -9,13 +9,15 @@ use ringway_client::{Paused, WORKFLOW_SUFFIX};
 use rustix::process::Signal;
 
 use super::ledger::{Begin, Blow, Entry, Ledger, now_us};
-use super::programs::{PoolKind, USERS, is_go, signal_worker};
+use super::programs::{PoolKind, Process, Runner, USERS, signal_worker};
 use super::round::{Round, wait_for};
 use super::servers::Servers;
 use crate::fault::Fault;
 
 /// How long a pool or a worker stands still: less than the silence that ends a connection.
 const STOP_MS: (u64, u64) = (300, 2_000);
+/// How long a pool is frozen. The server takes its jobs away after 38 s at most.
+pub const FREEZE: Duration = Duration::from_secs(55);
 /// How long queues are paused: sometimes longer than leases outlive a restart.
 const PAUSE_MS: (u64, u64) = (500, 6_000);
 /// How long a fault waits for a job to begin. Without one, it is left out.
@@ -30,7 +32,10 @@ impl Round<'_> {
         chance: &mut Chance,
     ) -> Result<Option<(Fault, String)>, String> {
         self.look()?;
-        let kinds = self.programs.pools().into_iter().filter(|kind| !kind.is_go);
+        if fault == Fault::Deploy {
+            return Ok(self.deploy(chance)?.map(|details| (fault, details)));
+        }
+        let kinds = self.programs.pools().into_iter().filter(|kind| kind.runner == Runner::Program);
         let mut queues = Vec::from_iter(kinds.map(|kind| kind.queue));
         queues.dedup();
         queues.retain(|queue| *queue != "held");
@@ -44,12 +49,13 @@ impl Round<'_> {
             _ => None,
         });
         let Some((index, Begin { pool, worker, .. })) = begun? else { return Ok(None) };
-        let kind = PoolKind { queue, is_go: is_go(&pool) };
-        // A pool in Go is one process with its workers, and gets new code by a restart.
+        let kind = PoolKind::of(&pool);
+        // A pool that is one process with its workers gets new code by a restart.
         let fault = match fault {
-            Fault::KillWorker if kind.is_go => Fault::KillPool,
-            Fault::StopWorker if kind.is_go => Fault::StopPool,
-            Fault::ReloadPool if kind.is_go => Fault::DrainPool,
+            _ if kind.runner == Runner::Program => fault,
+            Fault::KillWorker => Fault::KillPool,
+            Fault::StopWorker => Fault::StopPool,
+            Fault::ReloadPool => Fault::DrainPool,
             fault => fault,
         };
         let (mut since_us, stop) = (now_us(), time(STOP_MS, chance));
@@ -69,9 +75,10 @@ impl Round<'_> {
                 drop(self.pools.remove(index));
                 self.start_pool((user, kind))?;
             }
-            Fault::StopPool => {
+            Fault::StopPool | Fault::FreezePool => {
                 self.pools[index].signal(Signal::STOP)?;
-                thread::sleep(stop);
+                since_us = now_us();
+                thread::sleep(if fault == Fault::FreezePool { FREEZE } else { stop });
                 self.pools[index].signal(Signal::CONT)?;
             }
             Fault::DrainPool => {
@@ -95,6 +102,45 @@ impl Round<'_> {
         let is_host = fault == Fault::StopServer && matches!(self.servers, Servers::Cluster { .. });
         let fault = if is_host { Fault::StopHost } else { fault };
         self.note(Blow { fault, since_us, victim }).map(|()| Some((fault, details)))
+    }
+
+    /// Replaces a user's pools of tasks in turn. Each old one ends when its successor has started.
+    /// At least one of them has the new version at any time.
+    fn deploy(&mut self, chance: &mut Chance) -> Result<Option<String>, String> {
+        if !self.programs.has_deploys {
+            return Ok(None);
+        }
+        let (user, since_us) = (chance.pick(&USERS), now_us());
+        let prefix = format!("{user}.limited.");
+        let names = |pools: &[Process]| {
+            Vec::from_iter(
+                pools.iter().map(|it| it.name.clone()).filter(|it| it.starts_with(&prefix)),
+            )
+        };
+        for name in names(&self.pools) {
+            let index = self.pools.iter().position(|it| it.name == name).expect("it still runs");
+            let pool = self.pools.remove(index);
+            let has_new = names(&self.pools).iter().any(|it| !PoolKind::of(it).is_old);
+            let is_old = has_new && chance.pick(&[true, true, false]);
+            self.start_pool((user, PoolKind { is_old, ..PoolKind::of(&name) }))?;
+            // A process that is still starting would not handle the signal.
+            self.await_subscriptions(user, names(&self.pools).len() + 1)?;
+            pool.signal(Signal::TERM)?;
+            self.await_end(pool, self.programs.patience)?;
+        }
+        self.note(Blow { fault: Fault::Deploy, since_us, victim: None })?;
+        Ok(Some(names(&self.pools).join(" ")))
+    }
+
+    fn await_subscriptions(&self, user: &str, count: usize) -> Result<(), String> {
+        let (operator, name) = (self.servers.operator()?, self.place.prefix(user) + "limited");
+        let subscriptions = || Ok(operator.stat_queue(operator.open(&name)?)?.sum("subscriptions"));
+        let is_complete = || {
+            let found = crew::insist(subscriptions).map_err(|error| format!("{name}: {error}"))?;
+            Ok((found >= count as u64).then_some(()))
+        };
+        let outcome = wait_for(self.programs.patience, is_complete)?;
+        outcome.ok_or_else(|| format!("a new pool of {name} does not subscribe"))
     }
 
     /// Pauses the queues of a user whose names have this ending for a while.

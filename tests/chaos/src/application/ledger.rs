@@ -91,7 +91,7 @@ pub struct Begin {
     pub tenant: String,
     /// The process of the pool, named like `shop.jobs.7`. Its successor has another number.
     pub pool: String,
-    /// The id of the worker's process, or of its thread in Go.
+    /// The id of the worker's process, or of its thread in a pool that is one process.
     pub worker: i32,
 }
 

@@ -29,6 +29,7 @@ use crate::fault::{Deck, Fault};
 use crate::report::Report;
 use crate::server::Launch;
 use crate::{Settings, pause};
+use faults::FREEZE;
 use ledger::Ledger;
 use programs::Programs;
 use round::Round;
@@ -100,5 +101,6 @@ fn possible_faults(settings: &Settings) -> Vec<Fault> {
     } else {
         &[Fault::Cut]
     };
-    [&Fault::OF_APPLICATION, more, settings.fault_of_groups().as_slice()].concat()
+    let long: &[Fault] = if *settings.duration > 2 * FREEZE { &[Fault::FreezePool] } else { &[] };
+    [&Fault::OF_APPLICATION, long, more, settings.fault_of_groups().as_slice()].concat()
 }

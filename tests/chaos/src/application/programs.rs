@@ -19,8 +19,6 @@ pub const USERS: [&str; 2] = ["shop", "lab"];
 const POOLS: [&str; 6] = ["jobs", "jobs", "scripts", "held", "limited", "limited"];
 /// The queues that also have a pool in Go, which is one process of `application/go`.
 const GO_POOLS: [&str; 2] = ["jobs", "limited"];
-/// Ends the name of such a pool.
-const GO_ENDING: &str = ".go";
 /// Builds that program with the argument `worker`, and prints its path.
 const GO_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/go.sh");
 pub const LEDGER: &str = "ledger.jsonl";
@@ -45,6 +43,8 @@ pub struct Programs {
     pub patience: Duration,
     /// False if the program or the Python client is too old for it.
     pub has_job_control: bool,
+    /// False if the Python client is too old to refuse a job, or to run a pool.
+    pub has_deploys: bool,
 }
 
 /// Where the processes of a round work.
@@ -59,7 +59,41 @@ pub struct Place {
 #[derive(Clone, Copy)]
 pub struct PoolKind {
     pub queue: &'static str,
-    pub is_go: bool,
+    pub runner: Runner,
+    /// Whether it lacks the task `novel`.
+    pub is_old: bool,
+}
+
+/// What runs the jobs of a pool.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Runner {
+    /// `ringway work`, with a process for each job.
+    Program,
+    /// One process of `application/go`.
+    Go,
+    /// One process, in which `application/tasks.py` calls `work`.
+    Python,
+}
+
+impl PoolKind {
+    /// The end of the name of such a pool.
+    fn ending(self) -> String {
+        let runner = match self.runner {
+            Runner::Program => "",
+            Runner::Go => ".go",
+            Runner::Python => ".py",
+        };
+        format!("{runner}{}", if self.is_old { ".old" } else { "" })
+    }
+
+    /// Returns the kind of the pool with this name.
+    pub fn of(name: &str) -> Self {
+        let has = |word: &str| name.split('.').any(|it| it == word);
+        let others = [("go", Runner::Go), ("py", Runner::Python)];
+        let other = others.into_iter().find(|(ending, _)| has(ending));
+        let queue = POOLS.into_iter().find(|it| has(it)).expect("the name has its queue");
+        Self { queue, runner: other.map_or(Runner::Program, |it| it.1), is_old: has("old") }
+    }
 }
 
 /// A caller or a pool, killed when dropped.
@@ -90,6 +124,7 @@ impl Programs {
             python_client: found(&settings.python_client)?,
             folder: found(folder)?,
             patience: *settings.patience,
+            has_deploys: settings.python_client.join("ringway/pool").exists(),
             has_job_control: settings.python_client.join("ringway/tasks.py").exists()
                 && finish(Command::new(found(ringway)?).args(["job", "--help"])).is_ok(),
         };
@@ -107,8 +142,10 @@ impl Programs {
     /// The pools of a user.
     pub fn pools(&self) -> Vec<PoolKind> {
         let in_go = GO_POOLS.into_iter().filter(|_| self.go_worker.is_some());
-        let kinds = POOLS.into_iter().map(|queue| PoolKind { queue, is_go: false });
-        let kinds = kinds.chain(in_go.map(|queue| PoolKind { queue, is_go: true }));
+        let kinds = POOLS.into_iter().map(|queue| (queue, Runner::Program));
+        let kinds = kinds.chain(in_go.map(|queue| (queue, Runner::Go)));
+        let kinds = kinds.chain(self.has_deploys.then_some(("jobs", Runner::Python)));
+        let kinds = kinds.map(|(queue, runner)| PoolKind { queue, runner, is_old: false });
         kinds.filter(|kind| self.has_job_control || kind.queue != "limited").collect()
     }
 
@@ -134,6 +171,7 @@ impl Programs {
         command.args(["--seed", &seed.to_string()]);
         command.args(["--patience", &self.patience.as_secs_f64().to_string()]);
         command.args(self.has_job_control.then_some("--job-control"));
+        command.args(self.has_deploys.then_some("--deploys"));
         Process::start(command, place, format!("{user}.caller"))
     }
 
@@ -141,20 +179,23 @@ impl Programs {
     pub fn pool(
         &self,
         place: &Place,
-        (user, PoolKind { queue, is_go }): (&str, PoolKind),
+        (user, kind): (&str, PoolKind),
         number: usize,
     ) -> Result<Process, String> {
-        let name = format!("{user}.{queue}.{number}{}", if is_go { GO_ENDING } else { "" });
+        let PoolKind { queue, runner, is_old } = kind;
+        let name = format!("{user}.{queue}.{number}{}", kind.ending());
         let (mut command, full_name) = (self.command(place), place.prefix(user) + queue);
-        match self.go_worker.as_ref().filter(|_| is_go) {
-            Some(worker) => command.arg(worker).args(["--queue", &full_name]),
-            None => command.arg(&self.ringway).args(["work", &full_name]),
+        match (runner, &self.go_worker) {
+            (Runner::Go, Some(worker)) => command.arg(worker).args(["--queue", &full_name]),
+            (Runner::Python, _) => command.args(["python3", "tasks.py", "--queue", &full_name]),
+            _ => command.arg(&self.ringway).args(["work", &full_name]),
         };
+        command.env("CHAOS_VERSION", if is_old { "1" } else { "2" });
         command.args(["--address", &place.address, "--token-file", &format!("{user}-pool.token")]);
         command.args(["--deliveries-max", &DELIVERIES_MAX.to_string()]);
         command.args(["--drain", &format!("{}s", self.patience.as_secs())]);
         command.env("CHAOS_POOL", &name).args(match queue {
-            _ if is_go => &["-n", "2"][..],
+            _ if runner != Runner::Program => &["-n", "2"][..],
             "jobs" if number.is_multiple_of(2) => &["-n", "2", "--python", "tasks:handle"],
             "jobs" => &["-n", "2", "--python", "tasks:handle", "--fresh"],
             "limited" => &["-n", "2", "--python", "controlled:app"],
@@ -206,11 +247,6 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-/// Returns true if the pool with this name is in Go.
-pub fn is_go(pool: &str) -> bool {
-    pool.ends_with(GO_ENDING)
 }
 
 /// Sends a signal to a worker of this round. Returns false if the worker has ended.

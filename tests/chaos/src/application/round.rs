@@ -13,7 +13,7 @@ use rustix::process::Signal;
 
 use super::judge::judge;
 use super::ledger::{self, Blow, Entry, Ledger, Line, now_us};
-use super::programs::{LEDGER, Place, PoolKind, Process, Programs, USERS, is_go, write};
+use super::programs::{LEDGER, Place, PoolKind, Process, Programs, Runner, USERS, write};
 use super::servers::Servers;
 use crate::fault::Fault;
 use crate::round::Outcome;
@@ -96,7 +96,12 @@ impl<'r> Round<'r> {
         // Python pools start last. On a busy host, that would take most of a short round.
         self.await_lines("the Python pools begin no job", |lines| {
             let mut entries = lines.iter().map(|line| &line.entry);
-            let is_python = |pool: &str| pool.contains(".jobs.") && !is_go(pool);
+            let is_python = |pool: &str| {
+                matches!(
+                    PoolKind::of(pool),
+                    PoolKind { queue: "jobs", runner: Runner::Program, .. }
+                )
+            };
             entries.any(|entry| matches!(entry, Entry::Began(it) if is_python(&it.pool)))
         })
     }

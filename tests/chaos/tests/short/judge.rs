@@ -30,7 +30,7 @@ fn a_lost_result_and_an_unreported_failure_are_found() {
 /// `stored`, runs belong to another message.
 fn check(kind: &str, events: &str, expected: &[&str]) {
     let (case, mut at_us, mut deliveries) = ("shop-1", 0, 0);
-    let (mut ledger, mut sequence) = (String::new(), 0);
+    let (mut ledger, mut sequence, mut frozen_us) = (String::new(), 0, 0);
     for event in ["asked"].into_iter().chain(events.split(", ")) {
         let (word, rest) = event.split_once(' ').unwrap_or((event, ""));
         let number = || rest.parse::<u64>().expect("a number");
@@ -44,6 +44,16 @@ fn check(kind: &str, events: &str, expected: &[&str]) {
                 sequence += 1;
                 continue;
             }
+            "refused" => {
+                deliveries += 1;
+                continue;
+            }
+            "frozen" => {
+                frozen_us = at_us;
+                continue;
+            }
+            "thawed" => json!({"entry": "fault", "fault": "freeze-pool", "since_us": frozen_us,
+                "victim": ["shop.jobs.1", 1]}),
             "fired" | "ticked" => json!({"entry": word, "id": rest, "sequence": sequence}),
             "recalled" => json!({"entry": word, "case": case, "state": "done", "text": rest,
                 "bytes": rest.len(), "attempts": deliveries}),
@@ -113,6 +123,17 @@ fn no_fault_excuses_a_broken_promise_of_job_control() {
     check("unique", &format!("{done}, fired a, ticked a, ticked a, stored, ticked b"), &[]);
     check("unique", &format!("{done}, ticked a, kill-server, stored, ticked a"), &["Duplicate"]);
     check("unique", &format!("{done}, fired a, kill-server"), &["Lost"]);
+}
+
+#[test]
+fn old_and_frozen_pools_must_pass_their_jobs_on() {
+    let done = "began 1, ended 1, done novel(shop-1)";
+    check("novel", done, &[]);
+    check("novel", &format!("refused, deploy, {done}"), &["Wasted"]);
+    check("novel", &format!("refused, kill-pool 2, {done}"), &[]);
+    let done = "ended 1, done plain(shop-1)";
+    check("plain", &format!("began 1, frozen, thawed, {done}"), &["Stuck"]);
+    check("plain", "began 1, frozen, began 2, ended 2, done plain(shop-1), thawed", &[]);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Which fault explains that a job ran again, or that a case did not end as usual.
 //!
-//! Only faults that kill a process or end a connection explain a repeat. Planned stops, pauses,
-//! reloads and processes that stand still do not, except for the hosts of a cluster, which are
-//! replaced, and for a program whose job fails just when its pool gets SIGTERM.
+//! Only faults that kill or freeze a process or end a connection explain a repeat. Planned stops,
+//! deploys, pauses, reloads and short standstills do not, except for the hosts of a cluster, which
+//! are replaced, and for a program whose job fails just when its pool gets SIGTERM.
 
 use super::{Case, DELIVERIES_MAX, Entry, Line, Run};
 use crate::application::ledger::Blow;
@@ -33,7 +33,7 @@ impl<'l> Causes<'l> {
         });
         let is_cause = |(blow, _): &(&Blow, u64)| {
             ends_connections(blow.fault)
-                || matches!(blow.fault, Fault::KillPool | Fault::KillWorker)
+                || matches!(blow.fault, Fault::KillPool | Fault::FreezePool | Fault::KillWorker)
         };
         let drains = blows.clone().filter(|(blow, _)| blow.fault == Fault::DrainPool).collect();
         Self { blows: blows.filter(is_cause).collect(), drains, cases }
@@ -55,6 +55,10 @@ impl<'l> Causes<'l> {
         }
         let has_hit = |(blow, ended_us): &(&Blow, u64)| match &blow.victim {
             Some((pool, _)) if blow.fault == Fault::KillPool => *pool == first.begin.pool,
+            // It may have been frozen just before it noted the beginning.
+            Some((pool, _)) if blow.fault == Fault::FreezePool => {
+                [first, second].iter().any(|run| run.begin.pool == *pool)
+            }
             Some((_, worker)) => *worker == first.begin.worker && first.is_last,
             // These faults end all connections at once, so they do not affect later cases.
             None if matches!(blow.fault, Fault::KillServer | Fault::KillAll | Fault::Cut) => {
@@ -73,7 +77,7 @@ impl<'l> Causes<'l> {
     /// Returns true if the pool of a run may have lost its lease before the run began.
     pub fn lost_lease(&self, case: &Case<'_>, run: &Run<'_>) -> bool {
         self.between(case.asked_us, run.began_us).any(|(blow, _)| match &blow.victim {
-            Some((pool, _)) => blow.fault == Fault::KillPool && *pool == run.begin.pool,
+            Some((pool, _)) => blow.fault != Fault::KillWorker && *pool == run.begin.pool,
             None => true,
         })
     }
@@ -81,6 +85,25 @@ impl<'l> Causes<'l> {
     /// Returns true if a fault may have ended an attempt of a job of this case.
     pub fn lost_attempt(&self, case: &Case<'_>) -> bool {
         self.unplanned(case.asked_us, case.ended_us()).next().is_some()
+    }
+
+    /// Returns true if a pool may have been away while this case was open.
+    pub fn missed_pool(&self, case: &Case<'_>) -> bool {
+        self.between(case.asked_us, case.ended_us()).next().is_some()
+    }
+
+    /// Returns true if the job of a run stayed with its frozen pool, although there were others.
+    pub fn stayed_frozen(&self, case: &Case<'_>, run: &Run<'_>) -> bool {
+        let freezes = self.blows.iter().filter(|(blow, _)| blow.fault == Fault::FreezePool);
+        let has_others = !run.begin.pool.contains(".scripts.") && case.kind != "novel";
+        freezes.filter(|_| has_others).any(|(blow, thawed_us)| {
+            let frozen = blow.since_us..*thawed_us;
+            blow.victim.as_ref().is_some_and(|(pool, _)| *pool == run.begin.pool)
+                && run.began_us < blow.since_us
+                && run.ended_us.is_none_or(|at_us| at_us > blow.since_us)
+                && case.ended_us() > *thawed_us
+                && !case.runs.iter().any(|it| frozen.contains(&it.began_us))
+        })
     }
 
     /// Returns true if a pool may have been lost with the last attempt of a job of this case.

@@ -12,6 +12,8 @@
 //! | `Unwanted` | a step ran that was cancelled, had timed out, or follows a failed one |
 //! | `Duplicate` | a job ran again without a cause |
 //! | `Hasty` | a failed job ran again without a pause |
+//! | `Stuck` | a job stayed with a frozen pool |
+//! | `Wasted` | a job lost an attempt to an old worker, although a new one was there |
 //! | `Overlap` | a job ran twice at the same time in one pool |
 //! | `Order` | a job of a session began before the previous one had ended |
 //! | `Excess` | a queue or a tenant exceeded its rate or its concurrency |

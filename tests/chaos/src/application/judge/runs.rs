@@ -20,6 +20,9 @@ pub fn judge(case: &Case<'_>, causes: &Causes<'_>, tally: &mut Tally) -> Vec<Str
             let (name, kind, step) = (case.name, case.kind, &job.step);
             found.push(format!("{word}: {name} ({kind}) ran {step:?} {what}: {first}; {second}"));
         };
+        if causes.stayed_frozen(case, run) {
+            complain("Stuck", run, "only in a frozen pool");
+        }
         if let Some(first) = earlier().find(|first| overlaps(first, run)) {
             complain("Overlap", first, "twice at once");
         }
