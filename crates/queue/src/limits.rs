@@ -160,6 +160,9 @@ pub const SESSION_WAIT_NS: u64 = 1_000_000_000;
 /// Nanoseconds that a job which one pool has refused waits for another one, before a pool is chosen
 /// again. Each choice records two changes.
 pub(crate) const REFUSED_WAIT_NS: u64 = 10_000_000_000;
+/// Nanoseconds from the first refusal of a job until it can fail. The pool that can run it may be
+/// starting, or connecting again after a restart of the server.
+pub(crate) const REFUSED_GRACE_NS: u64 = 5_000_000_000;
 /// Refusals of pools that a partition remembers at least, and for how long after their last use.
 pub(crate) const REFUSALS_MAX: usize = 32_768;
 pub(crate) const REFUSALS_KEPT_NS: u64 = 2 * REFUSED_WAIT_NS;

@@ -84,8 +84,8 @@ impl Running {
     }
 
     /// Waits until the job is cancelled, its workflow stops it, or the time of a drain is over. An
-    /// async handler then has 5 s to return before it is dropped. A thread is awaited. At the end of
-    /// the job's [time limit](crate::Work::timeout) it has 1 s.
+    /// async handler then has 5 s to return before it is dropped. A thread is awaited. At the end
+    /// of the job's [time limit](crate::Work::timeout) it has 1 s.
     pub async fn cancelled(&self) {
         let listener = self.run.cancelled.listen();
         if !self.is_cancelled() {

@@ -286,8 +286,8 @@ impl Store {
         }
     }
 
-    /// Ends messages that have left the lease in `slot`, because its pool is lost. If one of its jobs
-    /// `may_have_crashed` the others, each that has begun comes closer to being a suspect.
+    /// Ends messages that have left the lease in `slot`, because its pool is lost. If one of its
+    /// jobs `may_have_crashed` the others, each that has begun comes closer to being a suspect.
     #[cold]
     pub(crate) fn end_for_pool(
         &mut self,

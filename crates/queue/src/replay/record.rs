@@ -61,7 +61,7 @@ impl Store {
     }
 
     /// Returns the number of messages that are lost if the process ends now, without the reports of
-    /// pools, which nobody takes. Visits the queues that are only in memory.
+    /// pools, which are never taken. Visits the queues that are only in memory.
     pub fn messages_at_risk(&self) -> u64 {
         let Some(recorded) = &self.segments.changes.recorded else {
             return self.messages() - self.reports();

@@ -2,7 +2,7 @@
 //!
 //! This is a hint, and is not stored. If it is forgotten, a pool gets the job and refuses it again.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use ringway_protocol::{QueueId, SubscriptionId};
 
@@ -14,11 +14,11 @@ type Refusal = (Job, SubscriptionId);
 pub(crate) type Job = (QueueId, usize, u64);
 
 /// The refusals of all queues of a store. Those that are used move to `recent`, which replaces
-/// `older` when it is full or old.
+/// `older` when it is full or old. Each has the time at which it was first made, in nanoseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
-    recent: BTreeSet<Refusal>,
-    older: BTreeSet<Refusal>,
+    recent: BTreeMap<Refusal, u64>,
+    older: BTreeMap<Refusal, u64>,
     since_ns: u64,
 }
 
@@ -31,26 +31,33 @@ impl Refusals {
     /// Returns true if any job of a queue was refused.
     pub fn concern(&self, queue: QueueId) -> bool {
         let first = ((queue, 0, 0), SubscriptionId(0));
-        let has = |of: &BTreeSet<Refusal>| {
-            of.range(first..).next().is_some_and(|((found, ..), _)| *found == queue)
+        let has = |of: &BTreeMap<Refusal, u64>| {
+            of.range(first..).next().is_some_and(|(((found, ..), _), _)| *found == queue)
         };
         has(&self.recent) || has(&self.older)
     }
 
     /// Returns the pools that have refused a job.
     pub fn of(&mut self, job: Job) -> Vec<SubscriptionId> {
-        self.recent.extend(self.older.extract_if(of_job(job), |_| true));
-        self.recent.range(of_job(job)).map(|(_, pool)| *pool).collect()
+        self.recent.extend(self.older.extract_if(of_job(job), |_, _| true));
+        self.recent.range(of_job(job)).map(|((_, pool), _)| *pool).collect()
+    }
+
+    /// Returns the time of the first refusal that [`Refusals::of`] has found. While jobs are
+    /// refused so fast that it could be forgotten, it counts as long ago.
+    pub fn first_ns(&self, job: Job) -> Option<u64> {
+        let is_crowded = self.recent.len() >= REFUSALS_MAX / 2;
+        self.recent.range(of_job(job)).map(|(_, at_ns)| *at_ns).chain(is_crowded.then_some(0)).min()
     }
 
     pub fn add(&mut self, job: Job, pool: SubscriptionId, now_ns: u64) {
         self.age(now_ns);
-        self.recent.insert((job, pool));
+        self.recent.entry((job, pool)).or_insert(now_ns);
     }
 
     pub fn forget(&mut self, job: Job) {
         for refusals in [&mut self.recent, &mut self.older] {
-            refusals.extract_if(of_job(job), |_| true).for_each(drop);
+            refusals.extract_if(of_job(job), |_, _| true).for_each(drop);
         }
     }
 

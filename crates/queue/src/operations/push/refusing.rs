@@ -9,6 +9,7 @@ use ringway_protocol::{LeaseId, QueueId, Rejection, SubscriptionId};
 
 use crate::clock::Now;
 use crate::containers::slab::NIL;
+use crate::limits::REFUSED_GRACE_NS;
 use crate::state::leases::{End, Lease};
 use crate::state::refusals::Job;
 use crate::state::waits::{Asks, Place};
@@ -18,7 +19,8 @@ use crate::store::Store;
 const AGAIN_MS: u32 = 1_000;
 
 impl Store {
-    /// Returns a leased job to its group without using an attempt, unless no other pool is left.
+    /// Returns a leased job to its group without using an attempt, unless no other pool is left
+    /// and none has come for a while.
     pub fn refuse(&mut self, queue: QueueId, job: &Refuse, now: Now) -> Result<Passed, Rejection> {
         self.catalog.get(queue)?;
         let lease = LeaseId(job.lease);
@@ -35,8 +37,14 @@ impl Store {
             }
             refusers.push(pool);
             if self.other_pool(named, &refusers).is_none() {
-                self.refusals.forget(named);
-                return Ok(Passed::Last);
+                let since_ns = self.refusals.first_ns(named).unwrap_or(now.ns);
+                let left_ms =
+                    (since_ns + REFUSED_GRACE_NS).saturating_sub(now.ns).div_ceil(1_000_000);
+                if left_ms == 0 {
+                    self.refusals.forget(named);
+                    return Ok(Passed::Last);
+                }
+                end = End::Postponed(left_ms as u32, now);
             }
             self.refusals.add(named, pool, now.ns);
         }

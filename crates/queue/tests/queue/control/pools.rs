@@ -115,6 +115,27 @@ fn a_refused_job_waits_for_a_busy_pool_and_fails_when_all_have_refused_it() {
 }
 
 #[test]
+fn a_refused_job_waits_five_seconds_for_a_pool_that_is_starting() {
+    for is_starting in [true, false] {
+        let mut shop = Shop::new("");
+        shop.stage.advance(60_000);
+        shop.start_pool(1, PoolKind::Processes, 1);
+        shop.put("new", &[], 1).unwrap();
+        let job = shop.only_push();
+        assert_eq!(shop.refuse(&job), Passed::Returned);
+        shop.stage.advance(4_900);
+        assert!(shop.pushed().is_empty());
+        if is_starting {
+            shop.start_pool(2, PoolKind::Processes, 1);
+        }
+        shop.stage.advance(200);
+        let job = shop.only_push();
+        assert_eq!((job.pool, job.deliveries), (1 + u64::from(is_starting), 1));
+        assert_eq!(shop.refuse(&job), Passed::Last);
+    }
+}
+
+#[test]
 fn jobs_that_were_lost_twice_with_one_process_run_apart() {
     for (kind, together) in [(PoolKind::SharedProcess, 1), (PoolKind::Processes, 8)] {
         let mut shop = Shop::new("");
