@@ -18,6 +18,7 @@ from ringway.aio.calling import Call
 from ringway.aio.group import Group, Start
 from ringway.aio.handle import JobHandle
 from ringway.aio.message import as_messages
+from ringway.aio.renaming import move_to_name
 from ringway.aio.schedules import Scheduled
 from ringway.aio.source import Source
 from ringway.core import arguments, requests
@@ -53,6 +54,7 @@ from ringway.errors import (
     InvalidArgument,
     InvalidOption,
     NoSuchQueue,
+    OtherShard,
     RingwayError,
     TooLarge,
     Unsupported,
@@ -236,11 +238,17 @@ class Queue(Source, Scheduled):
         return asdict((await self.describe()).options) | asdict(await self.controls())
 
     async def rename(self, name: str) -> None:
-        """Renames the queue. Messages, groups and bindings stay.
+        """Renames the queue and its dead letters. Messages, groups and bindings stay.
 
-        :class:`ringway.OtherShard` if the new name belongs to another partition.
+        If the new name belongs to another partition, this declares a new queue, and moves the
+        bindings and messages. State that cannot move is refused before any change: leases and
+        further groups with :class:`ringway.OtherShard`, and limits, tracked jobs and schedules with
+        :class:`ringway.Conflict`.
         """
-        number = await self.ask(lambda queue: requests.rename(queue, name))
+        try:
+            number = await self.ask(lambda queue: requests.rename(queue, name))
+        except OtherShard:
+            number = await move_to_name(self._client, self, name)
         self._client.bound.rename(self.name, name)
         self.name = name
         self._place = _Place(number, self._carrier.engine.losses)

@@ -19,6 +19,7 @@ from ringway.blocking.calling import Call
 from ringway.blocking.group import Group, Start
 from ringway.blocking.handle import JobHandle
 from ringway.blocking.message import as_messages
+from ringway.blocking.renaming import move_to_name
 from ringway.blocking.schedules import Scheduled
 from ringway.blocking.source import Source
 from ringway.core import arguments, requests
@@ -54,6 +55,7 @@ from ringway.errors import (
     InvalidArgument,
     InvalidOption,
     NoSuchQueue,
+    OtherShard,
     RingwayError,
     TooLarge,
     Unsupported,
@@ -237,11 +239,17 @@ class Queue(Source, Scheduled):
         return asdict((self.describe()).options) | asdict(self.controls())
 
     def rename(self, name: str) -> None:
-        """Renames the queue. Messages, groups and bindings stay.
+        """Renames the queue and its dead letters. Messages, groups and bindings stay.
 
-        :class:`ringway.OtherShard` if the new name belongs to another partition.
+        If the new name belongs to another partition, this declares a new queue, and moves the
+        bindings and messages. State that cannot move is refused before any change: leases and
+        further groups with :class:`ringway.OtherShard`, and limits, tracked jobs and schedules with
+        :class:`ringway.Conflict`.
         """
-        number = self.ask(lambda queue: requests.rename(queue, name))
+        try:
+            number = self.ask(lambda queue: requests.rename(queue, name))
+        except OtherShard:
+            number = move_to_name(self._client, self, name)
         self._client.bound.rename(self.name, name)
         self.name = name
         self._place = _Place(number, self._carrier.engine.losses)
