@@ -43,5 +43,6 @@ pip install --quiet --disable-pip-version-check "clients/python[test-django]"
 
 (($#)) || scripts/released.sh f51c540f/site_with_django.py
 cd clients/python
-mypy --cache-dir "$environment/mypy" src/ringway/django/*.py tests_django/*.py tests_django/shop
+mypy --cache-dir "$environment/mypy" src/ringway/django/{,management/commands/}*.py \
+  tests_django/*.py tests_django/shop
 pytest -o pythonpath="tests tests_django" tests_django "$@"

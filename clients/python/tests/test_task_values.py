@@ -63,7 +63,10 @@ class Finalized:
 
 
 class Moment(datetime):
-    pass
+    """Has more than its text says, as a time with nanoseconds does."""
+
+    def __ne__(self, other: object) -> bool:
+        return True
 
 
 FORMS = [
@@ -137,7 +140,7 @@ def circle() -> object:
         ([Box({1})], "type set"),
         (Box(float("inf")), "number inf"),
         ({(1, 2): 1}, "the key .1, 2. is no text"),
-        (Moment(2026, 3, 1), "type Moment"),
+        (Moment(2026, 3, 1), "Moment that differs from its datetime"),
         (Order, "type type"),
         (Finalized(), "type Finalized"),
         (local(), "define it at a module's top"),

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
         connect,
     )
     from ringway.core.control import Controls, Failure, JobDetails, JobState, Schedule
+    from ringway.core.failures import FailedJob
     from ringway.core.flows import RunState, StepState
     from ringway.core.job import Cancelled, Job, Postpone, Reject, Retry
     from ringway.core.options import Options
@@ -100,6 +101,7 @@ _HOMES = {
     "ringway.blocking": "Call Client Consumer Flow Group JobHandle Message Pushed Queue Run "
     "connect",
     "ringway.core.control": "Controls Failure JobDetails JobState Schedule",
+    "ringway.core.failures": "FailedJob",
     "ringway.core.flows": "RunState StepState",
     "ringway.core.job": "Cancelled Job Postpone Reject Retry",
     "ringway.core.options": "Options",
@@ -157,6 +159,7 @@ __all__ = [
     "Tasks",
     "Task",
     "current_job",
+    "FailedJob",
     "JobHandle",
     "JobDetails",
     "JobState",

@@ -6,7 +6,7 @@ error, and the last put of the transaction raises it.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from importlib import import_module
 from itertools import count
 from typing import TYPE_CHECKING, Any
@@ -28,14 +28,14 @@ transaction of a unit test never has."""
 
 
 def put_after_commit(
-    on_commit: OnCommit, app: Tasks, job: NewJob, store: Callable[[], None]
+    on_commit: OnCommit, app: Tasks, jobs: Sequence[NewJob], store: Callable[[], None]
 ) -> None:
     """Calls ``store`` when the current transaction is committed, or at once if there is none.
 
     A job that would be refused raises here, so that its transaction is rolled back.
     """
     if callable(on_commit):
-        app.outlet().check(job)
+        _check(app, jobs)
         on_commit(store)
         return
     database = _database(on_commit) if on_commit else None
@@ -45,12 +45,18 @@ def put_after_commit(
     elif not database.in_atomic_block:
         database.on_commit(store)
     else:
-        app.outlet().check(job)
+        _check(app, jobs)
         earlier = (it for _, it, _ in reversed(database.run_on_commit) if isinstance(it, LatePut))
         commit = next((it.commit for it in earlier), None) or _Commit()
-        database.on_commit(LatePut(commit, app, job.id, store))
+        database.on_commit(LatePut(commit, app, [job.id for job in jobs], store))
         if stand_ins:
             stand_ins[-1](database)
+
+
+def _check(app: Tasks, jobs: Sequence[NewJob]) -> None:
+    outlet = app.outlet()
+    for job in jobs:
+        outlet.check(job)
 
 
 def _database(on_commit: bool | str) -> Any:
@@ -85,10 +91,12 @@ class _Commit:
 
 
 class LatePut:
-    """The callback for one job. Only its first call has an effect."""
+    """The callback for the jobs of one put. Only its first call has an effect."""
 
-    def __init__(self, commit: _Commit, app: Tasks, id: str, store: Callable[[], None]) -> None:
-        self.commit, self._app, self._id, self._store = commit, app, id, store
+    def __init__(
+        self, commit: _Commit, app: Tasks, ids: list[str], store: Callable[[], None]
+    ) -> None:
+        self.commit, self._app, self._ids, self._store = commit, app, ids, store
         self._number = next(commit.numbers)
         commit.waiting[self._number] = self
 
@@ -104,15 +112,18 @@ class LatePut:
 
             # This is the only report if a callback of the application raises before the last put.
             log = logging.getLogger("ringway")
-            log.error("the put of the job %s failed after the commit: %s", self._id, error)
-            commit.errors.append((self._id, error))
+            failed = getattr(error, "unstored", None) or dict.fromkeys(self._ids, error)
+            log.error(
+                "the put of the job %s failed after the commit: %s", next(iter(failed)), error
+            )
+            commit.errors += failed.items()
         if commit.errors and not any(number > self._number for number in commit.waiting):
             commit.report()
 
     def _attempt(self) -> None:
         if outage := self.commit.outages.get(self._app):  # each job would wait for as long again
             skipped = type(outage)(outage.args[0], Fate.NOT_SENT)
-            skipped.job_id = self._id
+            skipped.job_id = self._ids[0]
             raise skipped
         try:
             self._store()

@@ -96,6 +96,11 @@ class Engine:
         """The leases of loops, which may have messages that the program has not received."""
 
     @property
+    def loop(self) -> Loop:
+        """The loop to which it belongs."""
+        return self._loop
+
+    @property
     def is_of_cluster(self) -> bool:
         """Whether the server has named the hosts of a cluster."""
         return bool(self._abilities.hosts)

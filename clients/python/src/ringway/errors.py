@@ -41,7 +41,7 @@ class RingwayError(Exception):
     job_id: str | None = None
     """After the put of a task: the id of its job, which may exist if ``fate`` is unknown."""
     unstored: Mapping[str, RingwayError] = MappingProxyType({})
-    """After a commit: the error of each of its puts that has failed, by the id of the job."""
+    """After a commit or a ``put_many`` of tasks: the error of each failed put, by its job's id."""
 
     def __init__(self, sentence: str, fate: Fate | None = None) -> None:
         super().__init__(sentence)
@@ -52,7 +52,8 @@ class RingwayError(Exception):
         """The text with control characters escaped, since it may come from another client."""
         text = super().__str__() + (f" (job {self.job_id})" if self.job_id else "")
         if others := [id for id in self.unstored if id != self.job_id]:
-            text += f"; the puts of these jobs of the transaction failed too: {', '.join(others)}"
+            more = f" and {len(others) - 10} more" if len(others) > 10 else ""
+            text += f"; the puts of these jobs failed too: {', '.join(others[:10])}{more}"
         return re.sub(_CONTROLS, lambda found: ascii(found[0])[1:-1], text)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -17,7 +17,7 @@ from ringway.core.deadline import ANSWER_SECONDS, Timeout
 from ringway.core.records import PAYLOAD_BYTES_MAX, Record
 from ringway.core.replies import State
 from ringway.errors import Forbidden, NoSuchGroup, NoSuchQueue, RingwayError, TooLarge, Unsupported
-from ringway.putting import NewJob, Putting
+from ringway.putting import NewJob, Putting, put_all
 from ringway.settings import Settings
 
 if TYPE_CHECKING:
@@ -54,6 +54,9 @@ class Outlet(Protocol):
 
     def put(self, job: NewJob) -> bool:
         """Puts a job, and returns whether it was a duplicate."""
+
+    def put_many(self, jobs: Sequence[NewJob]) -> list[bool]:
+        """Puts jobs in their order, and returns for each whether it was a duplicate."""
 
     def job(self, id: Label) -> JobHandle[Any]:
         """The job with this id."""
@@ -140,6 +143,14 @@ class ServerOutlet:
     def put(self, job: NewJob) -> bool:
         """Puts a job, and returns whether it was a duplicate."""
         return Putting(self, job).run()
+
+    def put_many(self, jobs: Sequence[NewJob]) -> list[bool]:
+        """Puts jobs in their order, and returns for each whether it was a duplicate."""
+        return put_all(self, jobs)
+
+    def known_id(self) -> int | None:
+        """The id that the queue had last; None while it has to be found."""
+        return self._queue.known_id()
 
     def job(self, id: Label) -> JobHandle[Any]:
         """The job with this id."""

@@ -11,13 +11,17 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from ringway.core import requests
 from ringway.core.control import JobDetails, read_job
 from ringway.core.job import TASK
-from ringway.core.records import NewMessage
+from ringway.core.records import BATCH_BYTES_MAX, PAYLOAD_BYTES_MAX, NewMessage, job_record
+from ringway.core.ticket import Callback, Waiter
 from ringway.core.waiting import Waiting
 from ringway.errors import (
     Conflict,
@@ -40,6 +44,10 @@ if TYPE_CHECKING:
 
 CHANGES_MAX = 8
 """How often a put begins again because its queue was deleted, or another job has used its id."""
+BATCH_JOBS_MAX = 1000
+"""The jobs of one request. After a lost reply, each of them costs a round trip."""
+_IDS_BYTES = 600
+"""The most that the two ids of a job add to its record."""
 _JITTER_SECONDS = 0.002
 """The server computes the time of a put from two clocks, so two replies can differ by this."""
 
@@ -80,6 +88,15 @@ class Putting:
         """The error of the first attempt that may have been stored."""
         self._remembered_seconds = 0.0
         """For how long the queue would know the job of that attempt."""
+
+    def continue_from(self, batch: _Batch) -> Putting:
+        """Makes this the repeat of a batch that had the job."""
+        self._token, self._doubt = batch.token, batch.doubt
+        if batch.earlier is not None:
+            self._earlier, self._knows_earlier = batch.earlier.get(self._job.id), True
+        if batch.doubt:
+            self._began, self._remembered_seconds = batch.began, batch.track_seconds
+        return self
 
     def run(self) -> bool:
         """Returns whether an unfinished job had the id. An error has the id as its ``job_id``."""
@@ -126,7 +143,7 @@ class Putting:
     def _put(self, queue: Queue) -> bool:
         job, engine = self._job, self._outlet.client.carrier.engine
         losses, track_seconds = engine.losses, self._outlet.track_seconds
-        condition = f"ringway-after-{_end_ms(self._earlier)}-{self._token}"
+        condition = _condition(self._earlier, self._token, job.id)
         try:
             placed = queue.put(
                 job.payload, id=job.id, dedup_id=condition, timeout=self._timeout, **job.attributes
@@ -154,8 +171,7 @@ class Putting:
 
     def _was_taken(self) -> bool:
         """Whether an unfinished job had the id when this put began."""
-        earlier = self._earlier
-        return earlier is not None and not earlier.finished and earlier.state != "cancelling"
+        return _is_unfinished(self._earlier)
 
     def _is_stored(self, found: JobDetails | None) -> bool:
         """Whether a job is that of this put, or one of which this put was a duplicate."""
@@ -199,6 +215,138 @@ class Putting:
             error.fate = Fate.NOT_SENT
         error.job_id = self._job.id
         return error
+
+
+def put_all(outlet: ServerOutlet, jobs: Sequence[NewJob]) -> list[bool]:
+    """Puts jobs in their order, and returns for each whether it was a duplicate.
+
+    A batch gets one attempt. If that fails, its jobs continue one by one, with the rules for a
+    repeat. The first job that fails ends this: its error has it and all later ones as ``unstored``.
+    """
+    duplicates: list[bool] = []
+    batch: _Batch | None = None
+    try:
+        for batch in _batches(outlet, jobs):
+            if stored := batch.attempt():
+                duplicates += stored
+                continue
+            for job in batch.jobs:
+                duplicates.append(Putting(outlet, job).continue_from(batch).run())
+    except RingwayError as error:
+        skipped = type(error)(error.args[0], Fate.NOT_SENT)
+        doubtful = {job.id for job in batch.jobs} if batch and batch.doubt else ()
+        first, *later = (job.id for job in jobs[len(duplicates) :])
+        error.unstored = {first: error} | {id: error if id in doubtful else skipped for id in later}
+        raise
+    return duplicates
+
+
+class _Batch:
+    """Jobs that share a request, each with the empty record of its attributes and its payload."""
+
+    def __init__(self, outlet: ServerOutlet) -> None:
+        self.jobs: list[NewJob] = []
+        self.parts: list[tuple[bytes, bytes]] = []
+        self.size = 0
+        self.token = os.urandom(12).hex()
+        self.earlier: dict[str, JobDetails] | None = None
+        """The jobs that had the ids before, once that is known."""
+        self.doubt: RingwayError | None = None
+        self.began = self.track_seconds = 0.0
+        self._outlet = outlet
+
+    def attempt(self) -> list[bool] | None:
+        """Returns whether each job was a duplicate, or None after an error."""
+        if len(self.jobs) == 1:  # also each job whose payload needs an upload
+            return None
+        outlet, engine = self._outlet, self._outlet.client.carrier.engine
+        try:
+            queue = outlet.queue()
+            self.earlier = earlier = self._find_earlier(queue)
+        except RingwayError:
+            return None
+        records = [
+            job_record(like, payload, job.id, _condition(earlier.get(job.id), self.token, job.id))
+            for job, (like, payload) in zip(self.jobs, self.parts, strict=True)
+        ]
+        losses, self.began, self.track_seconds = (
+            engine.losses,
+            time.monotonic(),
+            outlet.track_seconds,
+        )
+        try:
+            placed = queue.put_records(records)
+        except RingwayError as error:
+            self.doubt = error if error.fate is Fate.UNKNOWN else None
+            return None
+        if was_interrupted := losses != engine.losses:
+            with suppress(RingwayError):  # as after the put of one job
+                outlet.queue()
+        known = (run.outcome == "duplicate" for run in placed.runs for _ in range(run.length))
+        return [
+            is_known
+            and (_is_unfinished(earlier.get(job.id)) or not (was_interrupted or job.has_random_id))
+            for job, is_known in zip(self.jobs, known, strict=True)
+        ]
+
+    def _find_earlier(self, queue: Queue) -> dict[str, JobDetails]:
+        """Asks for all ids that the program has chosen, in one round trip."""
+        left = {job.id for job in self.jobs if not job.has_random_id}
+        found: dict[str, JobDetails] = {}
+        if not left or not self._outlet.has_job_control:
+            return found
+        number, carrier = queue.confirm(), self._outlet.client.carrier
+
+        def note(waiter: Waiter, id: str, reply: Any) -> None:
+            left.remove(id)
+            if waiter.done():
+                return
+            if not isinstance(reply, Exception):
+                found[id] = read_job(reply)
+            elif not isinstance(reply, NoSuchJob):
+                return waiter.set_exception(reply)
+            if not left:
+                waiter.set_result(None)
+
+        def ask(waiter: Waiter) -> None:
+            for id in list(left):
+                ended = partial(note, waiter, id)
+                show = requests.control(number, "show", id)
+                carrier.engine.start(show, None, Callback(ended, ended))
+
+        carrier.wait(ask, lambda _: None)
+        return found
+
+
+def _batches(outlet: ServerOutlet, jobs: Sequence[NewJob]) -> Iterator[_Batch]:
+    """Encodes all jobs before the first batch, so that a wrong attribute stores nothing."""
+    batches, likes, ids = [_Batch(outlet)], dict[int, bytes](), set[str]()
+    for job in jobs:
+        if (like := likes.get(id(job.attributes))) is None:  # most jobs share their attributes
+            message = NewMessage(**job.attributes)
+            message.check()
+            like = likes[id(job.attributes)] = message.record()
+        payload, batch = job.payload.encode(), batches[-1]
+        size = len(like) + _IDS_BYTES + len(payload)
+        size = size if len(payload) <= PAYLOAD_BYTES_MAX else BATCH_BYTES_MAX
+        is_full = batch.size + size > BATCH_BYTES_MAX or len(batch.jobs) == BATCH_JOBS_MAX
+        if is_full or job.id in ids:  # the second job with an id has to find the first one
+            batches.append(batch := _Batch(outlet))
+            ids.clear()
+        batch.jobs.append(job)
+        batch.parts.append((like, payload))
+        batch.size += size
+        ids.add(job.id)
+    return (batch for batch in batches if batch.jobs)
+
+
+def _condition(earlier: JobDetails | None, token: str, id: str) -> str:
+    """The deduplication id of a put. The jobs of a batch share their token."""
+    return f"ringway-after-{_end_ms(earlier)}-{token}{id}"
+
+
+def _is_unfinished(job: JobDetails | None) -> bool:
+    return job is not None and not job.finished and job.state != "cancelling"
 
 
 def _end_ms(job: JobDetails | None) -> int:

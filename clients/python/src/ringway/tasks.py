@@ -8,10 +8,11 @@ from __future__ import annotations
 import inspect
 import os
 import re
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import cache, partial, update_wrapper
+from itertools import groupby
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 from weakref import WeakSet
 
@@ -19,22 +20,28 @@ from ringway import hooks
 from ringway.commits import OnCommit as OnCommit
 from ringway.commits import put_after_commit
 from ringway.core import arguments
+from ringway.core.annotations import Annotations
 from ringway.core.arguments import Label, Seconds, Text
-from ringway.core.calls import read_call, write_call, write_result
-from ringway.core.job import TASK, Job, Reject
+from ringway.core.calls import read_call, task_in, write_call, write_result
+from ringway.core.job import ATTEMPTS, ON_FAILURE, TASK, TIMEOUT, CannotRun, Job, Terms
 from ringway.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from datetime import datetime
 
+    from ringway import aio
     from ringway.blocking import JobHandle, Queue
     from ringway.outlet import Outlet, ServerOutlet
+    from ringway.pool.settings import Stop
+    from ringway.putting import NewJob
 
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 H = TypeVar("H", bound=hooks.Hook)
 
+SHAPES_MAX = 16
+"""How many ways to pass its arguments a task remembers, to skip their check."""
 substitutes: list[Callable[[Tasks], Outlet]] = []
 """The last of these replaces the server of all tasks: see :class:`ringway.testing.Pool`."""
 apps: WeakSet[Tasks] = WeakSet()
@@ -74,7 +81,7 @@ class Decorator(Protocol):
 
 
 class Tasks:
-    """The tasks of one queue. ``ringway work QUEUE --python module:app`` runs them.
+    """The tasks of one queue. ``ringway work QUEUE --python module:app`` or :meth:`work` runs them.
 
     Each process connects at its first put, with ``address`` and further arguments of
     :func:`ringway.connect`. If the queue tracks no jobs then, and the user may change that, it
@@ -111,17 +118,35 @@ class Tasks:
     @overload
     def task(self, function: Callable[P, T], /) -> Task[P, T, T]: ...
     @overload
-    def task(self, /, *, name: str | None = None, retries: int | None = None) -> Decorator: ...
     def task(
-        self, function: Any = None, /, *, name: str | None = None, retries: int | None = None
+        self,
+        /,
+        *,
+        name: str | None = None,
+        retries: int | None = None,
+        timeout: Seconds | str | None = None,
+        on_failure: Task[..., Any, Any] | str | None = None,
+    ) -> Decorator: ...
+    def task(
+        self,
+        function: Any = None,
+        /,
+        *,
+        name: str | None = None,
+        retries: int | None = None,
+        timeout: Seconds | str | None = None,
+        on_failure: Task[..., Any, Any] | str | None = None,
     ) -> Any:
         """Makes a function a task, which has the function's name unless it gets another.
 
         It runs again up to ``retries`` times, whatever has ended an attempt. This replaces the
-        limits of its pool and its queue.
+        limits of its pool and its queue. ``timeout`` is the time limit of one attempt.
+        ``on_failure`` is a task of this queue, or its name, for a :class:`ringway.FailedJob`.
         """
         if function is None:
-            return partial(self.task, name=name, retries=retries)
+            return partial(
+                self.task, name=name, retries=retries, timeout=timeout, on_failure=on_failure
+            )
         name = arguments.name(name or getattr(function, "__name__", ""))
         if not callable(function) or not name:
             raise InvalidArgument(f'{function!r} is no named function: write task(name="...")')
@@ -129,7 +154,7 @@ class Tasks:
             raise InvalidArgument(f'{self.name} has a task {name} already: write task(name="...")')
         if retries is not None:
             retries = arguments.whole(retries, "retries", arguments.U32 - 1)
-        self.tasks[name] = Task(self, function, name, retries)
+        self.tasks[name] = Task(self, function, name, retries, timeout, on_failure)
         return self.tasks[name]
 
     def around(self, hook: H, /) -> H:
@@ -150,6 +175,75 @@ class Tasks:
     def job(self, id: Label) -> JobHandle[Any]:
         """The job with this id, of any task."""
         return self.outlet().job(id)
+
+    def put_many(self, jobs: Iterable[PreparedJob[T]]) -> list[JobHandle[T]]:
+        """Puts the jobs of :meth:`Task.prepare` in their order, in few requests, and each once.
+
+        It stops at the first job that cannot be stored. The ``unstored`` of that error has the ids
+        of this job and all later ones.
+        """
+        prepared, outlet = list(jobs), self.outlet()
+        for job in prepared:
+            if not isinstance(job, PreparedJob) or job.task.app.name != self.name:
+                raise InvalidArgument(f"{job!r} is no job for {self.name}: use task.prepare(...)")
+        handles = [job.handle(outlet) for job in prepared]
+
+        def store(pairs: list[tuple[PreparedJob[T], JobHandle[T]]]) -> None:
+            duplicates = self.outlet().put_many([job.new for job, _ in pairs])
+            for (_, handle), is_duplicate in zip(pairs, duplicates, strict=True):
+                handle.duplicate = is_duplicate
+
+        both = zip(prepared, handles, strict=True)
+        for on_commit, alike in groupby(both, lambda pair: pair[0].on_commit):
+            pairs = list(alike)
+            put_after_commit(on_commit, self, [job.new for job, _ in pairs], partial(store, pairs))
+        return handles
+
+    async def aput_many(self, jobs: Iterable[PreparedJob[T]]) -> list[aio.JobHandle[T]]:
+        """Like :meth:`put_many`, without blocking the event loop."""
+        from ringway.awaiting import AwaitedJob, aside
+
+        return [AwaitedJob(self, job) for job in await aside(self.put_many, list(jobs))]
+
+    def work(
+        self,
+        concurrency: int = 1,
+        *,
+        attempts: int | None = None,
+        timeout: Seconds | str | None = None,
+        drain: Seconds | str = 30,
+        stop: Stop | None = None,
+    ) -> None:
+        """Runs the tasks in this process: async ones in an event loop, and plain ones in threads.
+
+        :meth:`ringway.Queue.work` explains the arguments.
+        """
+        import asyncio
+
+        limits: dict[str, Any] = dict(attempts=attempts, timeout=timeout, drain=drain, stop=stop)
+        asyncio.run(self.awork(concurrency, **limits))
+
+    async def awork(
+        self,
+        concurrency: int = 1,
+        *,
+        attempts: int | None = None,
+        timeout: Seconds | str | None = None,
+        drain: Seconds | str = 30,
+        stop: Stop | None = None,
+    ) -> None:
+        """Like :meth:`work`, in the running event loop."""
+        limits: dict[str, Any] = dict(attempts=attempts, timeout=timeout, drain=drain, stop=stop)
+        await self.work_with(self, concurrency, **limits)
+
+    async def work_with(
+        self, handle: Callable[[Job], Any], concurrency: int, **limits: Any
+    ) -> None:
+        """Runs a handler for the jobs of the queue, which is declared if it is missing."""
+        from ringway import aio
+
+        async with aio.connect(**self._connection) as client:
+            await aio.Queue(client, self.name, True, None).work(handle, concurrency, **limits)
 
     def reduce_job(self, id: str) -> tuple[Any, ...]:
         """How pickle finds a job again. It keeps no token, since caches and sessions store it."""
@@ -181,12 +275,17 @@ class Tasks:
         """The limits of the tasks that have one. The pool reports them to the server."""
         return {name: it.retries + 1 for name, it in self.tasks.items() if it.retries is not None}
 
+    def job_terms(self, job: Job) -> Terms:
+        """How :meth:`work` runs a job. One of a schedule or a step may not carry its limits."""
+        task = self.tasks.get(task_in(job.payload) or "")
+        return task.terms if task else Terms()
+
     def __call__(self, job: Job) -> str | Awaitable[str]:
         """Runs the task that a job names. This is the function of the pool."""
         name, args, kwargs = read_call(job.payload)
         if name not in self.tasks:
             known = ", ".join(sorted(self.tasks)) or "none"
-            raise Reject(f"the pool of {self.name} has no task {name!r}; its tasks: {known}")
+            raise CannotRun(f"the pool of {self.name} has no task {name!r}; its tasks: {known}")
         return self.tasks[name].run(job, args, kwargs)
 
 
@@ -211,7 +310,13 @@ class Task(Generic[P, R, T]):
     __qualname__: str
 
     def __init__(
-        self, app: Tasks, function: Callable[P, R], name: str, retries: int | None
+        self,
+        app: Tasks,
+        function: Callable[P, R],
+        name: str,
+        retries: int | None,
+        timeout: Seconds | str | None = None,
+        on_failure: Task[..., Any, Any] | str | None = None,
     ) -> None:
         update_wrapper(self, function, updated=())
         self.app = app
@@ -220,6 +325,16 @@ class Task(Generic[P, R, T]):
         self._function = function
         # A decorator may supply arguments, so those of the inner function do not count.
         self._signature = inspect.signature(function, follow_wrapped=False)
+        self._fitting: set[tuple[object, ...]] = set()
+        """The numbers and names of arguments that have fitted the signature."""
+        self._annotations = Annotations(function, name)
+        attempts = 0 if retries is None else retries + 1
+        is_async = inspect.iscoroutinefunction(function)
+        self.terms = Terms(is_async, attempts, arguments.seconds(timeout, "timeout"))
+        self._headers = {TASK: name} | ({ATTEMPTS: str(attempts)} if attempts else {})
+        self._headers |= self._limits(timeout, on_failure)
+        self._plain = {"tenant": None, "headers": self._headers}
+        """The attributes of a job without options."""
 
     def __repr__(self) -> str:
         return f"<Task {self.name} of {self.app.name}>"
@@ -233,7 +348,16 @@ class Task(Generic[P, R, T]):
 
     def put(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[T]:
         """Puts a job that calls the function with these arguments. It gets a random id."""
-        return self.options().put(*args, **kwargs)
+        return self.prepare(*args, **kwargs).put()
+
+    async def aput(self, /, *args: P.args, **kwargs: P.kwargs) -> aio.JobHandle[T]:
+        """Like :meth:`put`, without blocking the event loop. The job's methods are coroutines."""
+        return await self.prepare(*args, **kwargs).aput()
+
+    def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> PreparedJob[T]:
+        """A job with these arguments, for :meth:`Tasks.put_many`."""
+        payload = self.payload(*args, **kwargs)
+        return PreparedJob(self, payload, None, self._plain, self.app.on_commit)
 
     def options(
         self,
@@ -246,15 +370,22 @@ class Task(Generic[P, R, T]):
         priority: int = 0,
         key: Text | None = None,
         on_commit: OnCommit | None = None,
+        timeout: Seconds | str | None = None,
+        on_failure: Task[..., Any, Any] | str | None = None,
     ) -> Prepared[P, T]:
         """The task with attributes for its job; see :class:`ringway.NewMessage`.
 
         With ``on_commit``, the job is stored after the commit of the current transaction, and not
         after a rollback. It is True for Django's default database, the alias of another one, or a
-        function that gets a callback and calls it after the commit.
+        function that gets a callback and calls it after the commit. ``timeout`` and ``on_failure``
+        replace those of :meth:`Tasks.task`.
         """
         tenant = None if tenant is None else arguments.label(tenant, "tenant")
-        attributes = dict(tenant=tenant, delay=delay, at=at, ttl=ttl, priority=priority, key=key)
+        attributes: dict[str, Any] = dict(delay=delay, at=at, ttl=ttl, priority=priority, key=key)
+        attributes |= {
+            "tenant": tenant,
+            "headers": self._headers | self._limits(timeout, on_failure),
+        }
         on_commit = self.app.on_commit if on_commit is None else on_commit
         return Prepared(self, None if id is None else arguments.new_id(id), attributes, on_commit)
 
@@ -271,7 +402,8 @@ class Task(Generic[P, R, T]):
 
     def run(self, job: Job, args: Any, kwargs: Any) -> str | Awaitable[str]:
         """Calls the function for a job, and returns its result as JSON."""
-        self._check(args, kwargs, Reject)
+        self._check(args, kwargs, CannotRun)
+        self._annotations.apply(job, args, kwargs)
         job.deliveries_max = 0 if self.retries is None or job.has_own_limit else self.retries + 1
         work: Callable[[], Any] = partial(self._function, *args, **kwargs)
         with running(job):
@@ -302,10 +434,32 @@ class Task(Generic[P, R, T]):
         return write_result(result, self.name, with_types=not job.has_caller)
 
     def _check(self, args: Any, kwargs: Any, refusal: type[Exception]) -> None:
+        if (shape := (len(args), *kwargs)) in self._fitting:
+            return
         try:
             self._signature.bind(*args, **kwargs)
         except TypeError as error:
             raise refusal(f"wrong arguments for the task {self.name}: {error}") from None
+        if len(self._fitting) < SHAPES_MAX:
+            self._fitting.add(shape)
+
+    def _limits(
+        self, timeout: Seconds | str | None, on_failure: Task[..., Any, Any] | str | None
+    ) -> dict[str, str]:
+        """The headers for these options."""
+        headers = {}
+        if timeout is not None:
+            if not (timeout_ms := arguments.milliseconds(timeout, "timeout")):
+                raise InvalidArgument("timeout is 0: pass a time, or leave it out")
+            headers[TIMEOUT] = str(timeout_ms)
+        if isinstance(on_failure, Task):
+            if on_failure.app.name != self.app.name:
+                raise InvalidArgument(f"on_failure is {on_failure!r}: use one of {self.app.name}")
+            on_failure._check([None], {}, InvalidArgument)
+            on_failure = on_failure.name
+        if on_failure is not None:
+            headers[ON_FAILURE] = arguments.label(on_failure, "on_failure")
+        return headers
 
 
 class Prepared(Generic[P, T]):
@@ -316,7 +470,7 @@ class Prepared(Generic[P, T]):
     ) -> None:
         self._task = task
         self._id = id
-        self._attributes = {**attributes, "headers": {TASK: task.name}}
+        self._attributes = attributes
         self._on_commit = on_commit
 
     def put(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[T]:
@@ -326,15 +480,65 @@ class Prepared(Generic[P, T]):
         id of the job as its ``job_id``. :class:`ringway.Conflict` if the job with the id is of
         another task or tenant, or is being cancelled.
         """
-        from ringway.putting import NewJob
+        return self.prepare(*args, **kwargs).put()
 
+    async def aput(self, /, *args: P.args, **kwargs: P.kwargs) -> aio.JobHandle[T]:
+        """Like :meth:`put`, without blocking the event loop. The job's methods are coroutines."""
+        return await self.prepare(*args, **kwargs).aput()
+
+    def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> PreparedJob[T]:
+        """A job with these options and arguments, for :meth:`Tasks.put_many`."""
         payload = self._task.payload(*args, **kwargs)
-        new = NewJob(payload, self._id or os.urandom(12).hex(), self._attributes, not self._id)
-        job = self._task.job(new.id)
-        job.tenant = self._attributes["tenant"]
+        return PreparedJob(self._task, payload, self._id, self._attributes, self._on_commit)
+
+
+class PreparedJob(Generic[T]):
+    """Made by :meth:`Task.prepare`. It has its ``id`` already, so put it only once."""
+
+    __slots__ = ("id", "new", "on_commit", "task")
+
+    def __init__(
+        self,
+        task: Task[..., Any, T],
+        payload: str,
+        id: str | None,
+        attributes: dict[str, Any],
+        on_commit: OnCommit,
+    ) -> None:
+        self.task, self.on_commit = task, on_commit
+        self.id = id or os.urandom(12).hex()
+        self.new = _new_job()(payload, self.id, attributes, not id)
+
+    def __repr__(self) -> str:
+        return f"<Prepared job {self.id!r} of {self.task.app.name}>"
+
+    def put(self) -> JobHandle[T]:
+        """See :meth:`Prepared.put`."""
+        app = self.task.app
+        job = self.handle(app.outlet())
 
         def store() -> None:
-            job.duplicate = self._task.app.outlet().put(new)
+            job.duplicate = app.outlet().put(self.new)
 
-        put_after_commit(self._on_commit, self._task.app, new, store)
+        put_after_commit(self.on_commit, app, [self.new], store)
         return job
+
+    async def aput(self) -> aio.JobHandle[T]:
+        """See :meth:`Prepared.aput`."""
+        from ringway.awaiting import AwaitedJob, aside
+
+        return AwaitedJob(self.task.app, await aside(self.put))
+
+    def handle(self, outlet: Outlet) -> JobHandle[T]:
+        """The handle of the job, which may not be stored yet."""
+        job = outlet.job(self.id)
+        job.task, job.tenant = self.task.name, self.new.attributes["tenant"]
+        return job
+
+
+@cache
+def _new_job() -> type[NewJob]:
+    """An import statement for each job would take a tenth of the time of ``put_many``."""
+    from ringway.putting import NewJob
+
+    return NewJob

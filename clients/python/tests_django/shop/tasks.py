@@ -22,6 +22,7 @@ from ringway.django import retries
 
 turns = count()
 signals: list[list[Any]] = []
+gathered: list[int] = []
 
 
 @dataclass
@@ -149,6 +150,42 @@ def meets() -> list[int]:
 @task
 async def async_session() -> list[int]:
     return [os.getpid(), await sync_to_async(ask)("select pg_backend_pid()")]
+
+
+@task
+def doubles(price: Price) -> Decimal:
+    return price.amount * 2
+
+
+@task
+async def gathers(count: int) -> int:
+    """Returns its connection when so many jobs run at once."""
+    gathered.append(await sync_to_async(ask)("select pg_backend_pid()"))
+    own = gathered[-1]
+    while len(gathered) < count:  # noqa: ASYNC110
+        await asyncio.sleep(0.01)
+    return own
+
+
+@task
+async def outlasts(name: str) -> None:
+    try:
+        Path(f"begun-{name}").touch()  # noqa: ASYNC240
+        await asyncio.Event().wait()
+    finally:
+        Path(f"told-{name}").touch()  # noqa: ASYNC240
+
+
+@task
+@retries(1)
+async def outlasts_and_retries(name: str) -> None:
+    await outlasts.func(name)
+
+
+@receiver(task_finished)
+def note_end(task_result: TaskResult[..., Any], **_: object) -> None:
+    if task_result.task.name.startswith("outlasts"):
+        Path(f"{task_result.status.value}-{task_result.args[0]}").touch()
 
 
 if os.environ.get("SHOP_QUERIES_AT_IMPORT"):

@@ -89,6 +89,13 @@ class Group(Source):
             await self.declare(deadline)
         return await self._queue.ask(make, deadline, self.declare)
 
+    async def opened_anew(self, timeout: Timeout = None) -> Group:
+        """The group that has this name now. It is not created."""
+        queue = await self._queue.opened_anew(timeout)
+        group = Group(queue, self._carrier, self.name, None, False, False)
+        await group.declare(timeout)
+        return group
+
     async def wait_max(self, timeout: Timeout = None) -> float:
         """The longest wait of a take, in seconds."""
         return await self._queue.wait_max(timeout)

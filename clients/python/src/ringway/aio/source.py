@@ -9,7 +9,7 @@ from functools import partial
 from itertools import groupby
 from math import inf
 from time import monotonic
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from ringway.aio.carrier import Carrier
 from ringway.aio.consumer import Consumer
@@ -24,6 +24,9 @@ from ringway.core.replies import Browsed, Delivery, Page, Settled, State
 from ringway.core.requests import Request
 from ringway.core.routing import part_to_take_from
 from ringway.errors import NoSuchLease, NoSuchQueue, TooManyWaits
+
+if TYPE_CHECKING:
+    from ringway.pool.settings import Handler, Stop
 
 T = TypeVar("T")
 TAKE_MESSAGES_MAX = 4096
@@ -57,6 +60,10 @@ class Source:
 
     async def wait_max(self, timeout: Timeout = None) -> float:
         """The longest wait of a take, in seconds."""
+        raise NotImplementedError
+
+    async def opened_anew(self, timeout: Timeout = None) -> Source:
+        """The source that has this name now. It is not created."""
         raise NotImplementedError
 
     async def take(
@@ -129,7 +136,8 @@ class Source:
 
         A message is acknowledged when the body of the ``for`` loop has finished. In every other
         case it is delivered again, unless the program has settled it. Its lease is extended while
-        the body runs.
+        the body runs. Use a plain loop: ``list()`` and ``map()`` acknowledge messages before their
+        work. :meth:`work` runs jobs in parallel.
 
         ``prefetch`` is the number of messages to fetch in advance. The loop ends after ``idle``
         seconds without a message, and raises if there is no server then. Without ``idle`` it waits
@@ -139,6 +147,32 @@ class Source:
         leased = arguments.seconds(lease, "lease")
         willing = inf if idle is None else arguments.forever(idle, "idle")
         return Consumer(Intake(self, self._carrier.pinned(), ahead, leased, willing))
+
+    async def work(
+        self,
+        handle: Handler,
+        concurrency: int = 1,
+        *,
+        attempts: int | None = None,
+        timeout: Seconds | str | None = None,
+        drain: Seconds | str = 30,
+        stop: Stop | None = None,
+    ) -> None:
+        """Calls ``handle`` with a :class:`ringway.Job` for each message, ``concurrency`` at a time.
+
+        A plain function runs in threads, and an async one in an event loop. Its result and its
+        exceptions mean the same as in ``ringway work``. ``attempts`` replaces the queue's limit of
+        deliveries, and ``timeout`` is the time limit of an attempt; a job's own limits come first.
+
+        When the event ``stop`` is set, or without one at SIGTERM or SIGINT, no more jobs begin.
+        This returns when the running ones have ended. After ``drain`` seconds they are cancelled.
+        """
+        # Most programs need neither the pool nor asyncio, which it imports.
+        from ringway.aio.working import Working
+        from ringway.pool.settings import Settings
+
+        settings = Settings(concurrency, attempts, timeout, drain, stop)
+        await Working(self, self._carrier.pinned(), handle, settings).run()
 
     async def subscribe(
         self,

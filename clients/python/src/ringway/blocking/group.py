@@ -90,6 +90,13 @@ class Group(Source):
             self.declare(deadline)
         return self._queue.ask(make, deadline, self.declare)
 
+    def opened_anew(self, timeout: Timeout = None) -> Group:
+        """The group that has this name now. It is not created."""
+        queue = self._queue.opened_anew(timeout)
+        group = Group(queue, self._carrier, self.name, None, False, False)
+        group.declare(timeout)
+        return group
+
     def wait_max(self, timeout: Timeout = None) -> float:
         """The longest wait of a take, in seconds."""
         return self._queue.wait_max(timeout)

@@ -190,6 +190,10 @@ class Queue(Source, Scheduled):
         have_ids = all(message.dedup_id is not None for message in batch)
         return self._put(records, have_ids, timeout)
 
+    def put_records(self, records: list[bytes]) -> Placed:
+        """Like :meth:`put_many`, for encoded messages that have deduplication ids."""
+        return self._put(records, True, None)
+
     def job(self, id: Label) -> JobHandle[bytes]:
         """The job with this id. The server is not asked."""
         return JobHandle(self, id, bytes)
@@ -549,6 +553,12 @@ class Queue(Source, Scheduled):
         deadline = self._carrier.engine.deadline(timeout)
         place = self.find(deadline)
         return place.description or self._describe(deadline)
+
+    def opened_anew(self, timeout: Timeout = None) -> Queue:
+        """The queue that has this name now. It is not created."""
+        queue = Queue(self._client, self.name, False, None)
+        queue.find(timeout)
+        return queue
 
     def wait_max(self, timeout: Timeout = None) -> float:
         """The longest wait of a take, in seconds."""

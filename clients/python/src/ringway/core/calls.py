@@ -12,14 +12,15 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ringway.core import typed
-from ringway.core.job import Reject
+from ringway.core.job import CannotRun, Reject
 from ringway.errors import Fate, InvalidArgument
 
 _FIELDS = {"task": str, "args": list, "kwargs": dict, "types": dict}
 _TYPES = "ringway-types"
+_ENCODER = json.JSONEncoder(ensure_ascii=False)
 _SUPPORTED = (
     "None, bool, int, float, str, list, dict, datetime, date, time, timedelta, UUID, Decimal,"
-    " enums, named tuples and dataclasses"
+    " enums, named tuples, dataclasses and models of pydantic"
 )
 
 
@@ -53,6 +54,8 @@ def parse_call(payload: bytes) -> dict[str, Any]:
         call = json.loads(payload)
     except (ValueError, RecursionError):
         call = None
+    if isinstance(call, dict) and None in call.values():  # Go writes an empty list or map so
+        call = {name: it for name, it in call.items() if it is not None or name not in _FIELDS}
     has_name = isinstance(call, dict) and "task" in call
     if not has_name or any(type(it) is not _FIELDS.get(name) for name, it in call.items()):
         raise Reject(
@@ -60,6 +63,14 @@ def parse_call(payload: bytes) -> dict[str, Any]:
             ' "args": [...] and "kwargs": {...}'
         )
     return dict(call)
+
+
+def task_in(payload: bytes) -> str | None:
+    """The name of the task that a payload calls, if it is a call."""
+    try:
+        return str(parse_call(payload)["task"])
+    except Reject:
+        return None
 
 
 def arguments_of(call: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
@@ -71,7 +82,7 @@ def arguments_of(call: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
                 raise ValueError('the paths in "types" begin with /args/ or /kwargs/')
             typed.read(arguments, types)
         except ValueError as error:
-            raise Reject(f"wrong arguments for the task {call['task']}: {error}") from None
+            raise CannotRun(f"wrong arguments for the task {call['task']}: {error}") from None
     return arguments["args"], arguments["kwargs"]
 
 
@@ -113,7 +124,7 @@ def _write(value: object, path: str, types: typed.Types, what: str) -> Any:
 
 def _dump(value: object, what: str) -> str:
     try:
-        text = json.dumps(value, ensure_ascii=False)
+        text = _ENCODER.encode(value)
     except (ValueError, RecursionError) as error:  # such as a number with thousands of digits
         raise InvalidArgument(f"{what} is no JSON ({error})") from None
     # The surrogates of a file name become escapes of JSON.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from base64 import b64decode
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
     from datetime import timedelta
@@ -14,7 +14,17 @@ ID = "ringway-id"
 TENANT = "ringway-tenant"
 TASK = "ringway-task"
 ATTEMPTS = "ringway-attempts"
+TIMEOUT = "ringway-timeout"
+ON_FAILURE = "ringway-on-failure"
 REPLY_TO = "ringway-reply-to"
+
+
+class Terms(NamedTuple):
+    """How ``work()`` runs the jobs of a task. A limit of 0 leaves that of the pool."""
+
+    is_async: bool = False
+    attempts: int = 0
+    timeout: float = 0
 
 
 class Reject(Exception):
@@ -22,6 +32,10 @@ class Reject(Exception):
 
     The job becomes a dead letter at once, and its caller gets the error.
     """
+
+
+class CannotRun(Reject):
+    """This pool lacks the task of a job, or the arguments do not fit its version of the task."""
 
 
 class Retry(Exception):
@@ -59,9 +73,17 @@ class Cancelled(BaseException):
 
 
 class Job:
-    """A message that ``ringway work`` passes to a function."""
+    """A message that ``ringway work`` or :meth:`Queue.work` passes to a function."""
 
-    __slots__ = ("_fields", "_is_cancelled", "_tell", "deliveries_max", "error_text", "payload")
+    __slots__ = (
+        "_fields",
+        "_is_cancelled",
+        "_tell",
+        "deliveries_max",
+        "error_text",
+        "payload",
+        "timed_out",
+    )
 
     def __init__(
         self,
@@ -76,6 +98,8 @@ class Job:
         """If the function sets this, an exception from that delivery on makes a dead letter."""
         self.error_text = ""
         """If the function sets this, it is the job's error in place of its exception's text."""
+        self.timed_out = False
+        """Whether :meth:`Queue.work` has failed it at its time limit, and ignores its result."""
         text = fields.get("payload")
         self.payload: bytes = b64decode(fields["payload_base64"]) if text is None else text.encode()
 
@@ -144,7 +168,10 @@ class Job:
 
     @property
     def cancelled(self) -> bool:
-        """Whether the job was cancelled. Its threads need this: they get no :class:`Cancelled`."""
+        """Whether the function should stop: after a cancellation, its time limit or a drain.
+
+        Threads need this: they get no :class:`Cancelled`.
+        """
         return self._is_cancelled is not None and self._is_cancelled(self._fields["job"])
 
     def progress(self, message: bytes | str) -> None:

@@ -29,6 +29,7 @@ BATCH_BYTES_MAX = 1_048_560
 _RECORD = struct.Struct("<IHH")
 _KEY, _DELAY, _TTL, _PRIORITY, _DEDUP_ID, _HEADER, _TIME, _BLOB = range(1, 9)
 _TRAILER = "sqs:trailer"
+_ID_NAME = bytes([len(ID)]) + ID.encode()
 
 
 class Blob(NamedTuple):
@@ -114,6 +115,13 @@ class NewMessage:
 def plain_record(payload: bytes) -> bytes:
     """An encoded message without attributes."""
     return _RECORD.pack(len(payload), 0, 0) + payload
+
+
+def job_record(like: bytes, payload: bytes, id: str, dedup_id: str) -> bytes:
+    """An encoded message with the attributes of the empty record ``like``, and with these ids."""
+    ids = _attribute(_DEDUP_ID, dedup_id.encode()) + _attribute(_HEADER, _ID_NAME + id.encode())
+    attributes = like[_RECORD.size :] + ids
+    return _RECORD.pack(len(attributes) + len(payload), len(attributes), 0) + attributes + payload
 
 
 def _with(headers: list[tuple[str, bytes]], name: str, value: str) -> list[tuple[str, bytes]]:

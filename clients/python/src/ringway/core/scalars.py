@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from enum import Enum
 from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -78,3 +79,14 @@ SCALARS = {
 }
 """By their names in payloads."""
 NAMES = {scalar.kind: name for name, scalar in SCALARS.items()}
+_HOMES = {"uuid": "uuid.UUID", "decimal": "decimal.Decimal"}
+_BY_PATH = {_HOMES.get(name, f"datetime.{name}"): name for name in SCALARS}
+
+
+def name_of(kind: type) -> str | None:
+    """The name of the scalar of which a class is a subclass, unless it is an enum.
+
+    This compares names, since freezegun replaces the classes in the modules that have them.
+    """
+    paths = (f"{base.__module__}.{base.__name__}" for base in kind.__mro__)
+    return None if issubclass(kind, Enum) else next(filter(None, map(_BY_PATH.get, paths)), None)

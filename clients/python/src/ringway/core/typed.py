@@ -5,7 +5,8 @@
 
 The keys of the table are JSON pointers. It stands beside the value, so no dict of a user can be
 mistaken for a type. Reading imports no module and calls no constructor of a dataclass: a class
-must be a dataclass, an enum or a named tuple of a module that the process has imported already.
+must be a dataclass, an enum, a named tuple or a model of pydantic, in a module that the process
+has imported already.
 A class ends with ``?`` if its values equal their JSON forms, which serve a process that lacks it.
 The fields of a named tuple follow, as in ``shop:Point?(x,y)``, so that such a process can make a
 class like it. :mod:`ringway.core.keys` has the entries for dicts whose keys are no plain texts.
@@ -22,7 +23,7 @@ from functools import cached_property, lru_cache
 from math import isfinite
 from typing import Any
 
-from ringway.core import keys
+from ringway.core import keys, models, scalars
 from ringway.core.scalars import NAMES, SCALARS
 
 Types = dict[str, Any]
@@ -30,7 +31,7 @@ Types = dict[str, Any]
 _FOLD = "+fold"
 """Marks the second of two equal times at the end of daylight saving, which ISO 8601 cannot."""
 _PLAIN = frozenset({str, int, bool, type(None)})
-_MISFITS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError, OSError
+MISFITS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError, OSError
 
 
 def write(value: Any, path: str, types: Types, keeps_tuples: bool = False) -> Any:
@@ -45,7 +46,12 @@ def write(value: Any, path: str, types: Types, keeps_tuples: bool = False) -> An
     if name := NAMES.get(kind):
         types[path] = name + _FOLD * getattr(value, "fold", 0)
         return SCALARS[name].write(value)
-    if kind not in (dict, list, tuple, float) and _is_supported(kind):
+    if kind not in (dict, list, tuple, float) and (name := scalars.name_of(kind)):
+        types[path] = name = name + _FOLD * getattr(value, "fold", 0)
+        if read_scalar(text := SCALARS[name.removesuffix(_FOLD)].write(value), name) != value:
+            raise TypeError(f"it has a {kind.__name__} that differs from its {name} {text}")
+        return text
+    if kind not in (dict, list, tuple, float) and is_supported(kind):
         is_optional = isinstance(value, str | int | float | tuple)
         is_found = kind in _classes_named(name := _name_of(kind))
         if isinstance(value, tuple) and not isinstance(value, Enum):
@@ -84,9 +90,36 @@ def read(value: Any, types: object) -> Any:
         try:
             holder, key = _locate(root, path)
             holder[key] = _read_one(holder[key], types[path])
-        except (*_MISFITS, RecursionError) as why:
+        except (*MISFITS, RecursionError) as why:
             raise ValueError(f"{path or 'the value'} is no {types[path]}: {why}") from None
     return root[""]
+
+
+def read_scalar(text: Any, name: str) -> Any:
+    """The time, UUID or decimal in a text."""
+    value = SCALARS[name.removesuffix(_FOLD)].read(_expect(text, str))
+    return value.replace(fold=1) if name.endswith(_FOLD) else value
+
+
+def read_object(value: Any, kind: Any) -> Any:
+    """An instance of a supported class, from its JSON form whose parts have their types."""
+    if models.is_model(kind):
+        return models.read(kind, value)
+    if issubclass(kind, Enum):
+        return kind(value) if _has_plain_values(kind) else kind[value]
+    if issubclass(kind, tuple):
+        return _read_named_tuple(kind, _expect(value, list))
+    return _read_dataclass(kind, _expect(value, dict))
+
+
+def is_supported(kind: Any) -> bool:
+    """Whether an instance of a class is only data."""
+    if not isinstance(kind, type) or hasattr(kind, "__del__"):
+        return False
+    if issubclass(kind, Enum) or (issubclass(kind, tuple) and hasattr(kind, "_field_defaults")):
+        return True
+    is_dataclass = kind.__new__ is object.__new__ and dataclasses.is_dataclass(kind)
+    return is_dataclass or models.is_model(kind)
 
 
 def evaluated(value: Any) -> Any:
@@ -133,6 +166,8 @@ def _write_object(value: Any, path: str, types: Types) -> Any:
     kind = type(value)
     if isinstance(value, Enum):
         return value.value if _has_plain_values(kind) else value.name
+    if models.is_model(kind):
+        return models.write(value)
     try:
         fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(value)}
     except AttributeError as error:
@@ -162,9 +197,8 @@ def _locate(root: dict[str, Any], path: str) -> tuple[Any, Any]:
 def _read_one(value: Any, name: str) -> Any:
     if keys.is_entry(name):
         return keys.read(_expect(value, dict), name, _read_one)
-    if scalar := SCALARS.get(name.removesuffix(_FOLD)):
-        value = scalar.read(_expect(value, str))
-        return value.replace(fold=1) if name.endswith(_FOLD) else value
+    if name.removesuffix(_FOLD) in SCALARS:
+        return read_scalar(value, name)
     if name == "tuple":
         return tuple(_expect(value, list))
     name, has_fields, fields = name.removesuffix(")").partition("?(")
@@ -177,12 +211,7 @@ def _read_one(value: Any, name: str) -> Any:
         raise LookupError(
             "this process has imported no such dataclass, enum or named tuple: import its module"
         )
-    kind = kinds[0]
-    if issubclass(kind, Enum):
-        return kind(value) if _has_plain_values(kind) else kind[value]
-    if issubclass(kind, tuple):
-        return _read_named_tuple(kind, _expect(value, list))
-    return _read_dataclass(kind, _expect(value, dict))
+    return read_object(value, kinds[0])
 
 
 def _read_named_tuple(kind: Any, items: list[Any]) -> Any:
@@ -237,15 +266,6 @@ def _has_plain_values(kind: Any) -> bool:
     return all(type(it) in _PLAIN or (type(it) is float and isfinite(it)) for it in values)
 
 
-def _is_supported(kind: Any) -> bool:
-    """Whether an instance of a class is only data."""
-    if not isinstance(kind, type) or hasattr(kind, "__del__"):
-        return False
-    if issubclass(kind, Enum) or (issubclass(kind, tuple) and hasattr(kind, "_field_defaults")):
-        return True
-    return kind.__new__ is object.__new__ and dataclasses.is_dataclass(kind)
-
-
 def _name_of(kind: type) -> str:
     module = kind.__module__
     return f"{_name_of_script() if module == '__main__' else module}:{kind.__qualname__}"
@@ -269,6 +289,6 @@ def _classes_named(name: str) -> list[Any]:
             # Unlike getattr, this cannot make a lazy module import another one.
             is_namespace = issubclass(type(found), type | type(sys))
             found = vars(found).get(part) if is_namespace else None
-        if _is_supported(found):
+        if is_supported(found):
             classes.append(found)
     return classes

@@ -3,6 +3,7 @@
     TASKS = {"default": {"BACKEND": "ringway.django.RingwayBackend"}}
 
     DJANGO_SETTINGS_MODULE=mysite.settings ringway work default --python ringway.django:worker
+    python manage.py ringway_work default --concurrency 16
 
 ==============  ==========================================================================
 ``backend``     enqueues tasks, and finds their results
@@ -10,6 +11,7 @@
 ``options``     the ``OPTIONS`` of a backend, and their checks
 ``declared``    finds the task that a job names, and nothing else
 ``attempt``     runs a task in a worker, and sends its signals
+``management``  the command that runs tasks within its own process
 ``history``     the facts of a ``TaskResult``, as a job carries them
 ==============  ==========================================================================
 """

@@ -9,12 +9,14 @@ import os
 import socket
 import time
 import traceback
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
+from functools import cache
 from importlib import import_module
 from typing import Any
 
 import django
 from asgiref.sync import sync_to_async
+from django.apps import apps
 from django.tasks import TaskContext, TaskResultStatus, task_backends
 from django.tasks.base import TaskError
 from django.tasks.exceptions import InvalidTask, InvalidTaskBackend
@@ -22,8 +24,9 @@ from django.tasks.signals import task_finished, task_started
 from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
-from ringway.core.calls import arguments_of, parse_call, write_result
-from ringway.core.job import ATTEMPTS, Job, Postpone, Reject
+from ringway.core.annotations import Annotations
+from ringway.core.calls import arguments_of, parse_call, task_in, write_result
+from ringway.core.job import ATTEMPTS, CannotRun, Job, Postpone, Reject, Terms
 from ringway.django import declared
 from ringway.django.backend import RingwayBackend, as_django, errors_of
 from ringway.django.history import (
@@ -52,7 +55,8 @@ class Worker:
     """The function of a pool. Making it sets Django up, and imports the modules with tasks."""
 
     def __init__(self) -> None:
-        django.setup()
+        if not apps.ready:  # a second setup would replace the handlers of the log
+            django.setup()
         backends = [it for it in task_backends.all() if isinstance(it, RingwayBackend)]
         if not backends:
             raise SystemExit('the setting TASKS has no backend "ringway.django.RingwayBackend"')
@@ -67,6 +71,13 @@ class Worker:
         timezone.deactivate()
         attempt = Attempt(job, owns_connections=True)
         return attempt.run_async() if attempt.is_async else attempt.run()
+
+    def job_terms(self, job: Job) -> Terms:
+        """How ``work()`` runs a job. Each begins in a thread, since receivers may make queries."""
+        task = None if job.has_own_limit else declared.get(task_in(job.payload) or "")
+        if task and isinstance(backend := task.get_backend(), RingwayBackend):
+            return Terms(attempts=backend.attempts_of(task))
+        return Terms()
 
     def task_attempts(self) -> dict[str, int]:
         """The limits for jobs of schedules and other producers, as many as the pool can read."""
@@ -88,7 +99,7 @@ class Attempt:
         self._job, self._call = job, parse_call(job.payload)
         path = self._call["task"]
         if (task := declared.find(path)) is None:
-            raise Reject(
+            raise CannotRun(
                 f"{path!r} is no task of this worker: deploy workers before producers, or add the"
                 " module that declares it to the option imports"
             )
@@ -128,6 +139,8 @@ class Attempt:
         job, history = self._job, self._history
         # The task may change its arguments, so it gets a copy of those that the result keeps.
         arguments = arguments_of(parse_call(job.payload))
+        annotations = _annotations(self._task.func, history.task)
+        annotations.apply(job, *arguments, skip=self._task.takes_context)
         errors = self._recall() if job.deliveries > 1 else []
         worker = f"{socket.gethostname()[:HOST_CHARACTERS_MAX]}:{os.getpid()}"
         history.attempt, history.attempted = job.deliveries, time.time()
@@ -156,6 +169,8 @@ class Attempt:
         return errors_of(details)
 
     def _succeed(self, value: object) -> str:
+        if self._job.timed_out:
+            raise TimeoutError("the task has returned after its time limit")
         value = as_django(value)
         if self._owns_connections:
             databases.require_commit()
@@ -177,10 +192,26 @@ class Attempt:
             TaskError(exception_class_path=class_path(error), traceback=whole)
         )
         limit = int(job.headers.get(ATTEMPTS, job.deliveries_max))
-        if isinstance(error, Reject) or job.cancelled or 0 < limit <= job.deliveries:
+        is_rejected = isinstance(error, Reject) and not job.timed_out
+        if is_rejected or 0 < limit <= job.deliveries or self._was_cancelled():
             self._finish(TaskResultStatus.FAILED)
+
+    def _was_cancelled(self) -> bool:
+        """A time limit and a drain stop a task in the same way, but leave it its retries."""
+        if not (self._job.cancelled and self._job.id and isinstance(self._backend, RingwayBackend)):
+            return self._job.cancelled and not self._job.timed_out
+        try:
+            details = self._backend.details(self._history.queue_name, self._job.id)
+        except RingwayError:
+            return not self._job.timed_out
+        return details.state in ("cancelling", "cancelled")
 
     def _finish(self, status: TaskResultStatus) -> None:
         change(self._result, status=status, finished_at=moment(time.time()))
         # A receiver that fails must not make the task run again.
         task_finished.send_robust(type(self._backend), task_result=self._result)
+
+
+@cache
+def _annotations(function: Callable[..., Any], name: str) -> Annotations:
+    return Annotations(function, name)

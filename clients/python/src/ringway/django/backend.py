@@ -130,7 +130,7 @@ class RingwayBackend(BaseTaskBackend):
             task_enqueued.send(type(self), task_result=result)
 
         if self.checked.on_commit:
-            put_after_commit(self.checked.on_commit, queue, new_job(), store)
+            put_after_commit(self.checked.on_commit, queue, [new_job()], store)
         else:
             store()
         return result
@@ -160,6 +160,10 @@ class RingwayBackend(BaseTaskBackend):
     def details(self, queue_name: str, id: str) -> JobDetails:
         """All that the server knows about a job."""
         return self._queue(queue_name).job(id).details()
+
+    async def work(self, queue_name: str, handle: Any, concurrency: int, **limits: Any) -> None:
+        """Runs a handler for the jobs of a queue, with the connection of the options."""
+        await self._queue(queue_name).work_with(handle, concurrency, **limits)
 
     def _queue(self, name: str) -> _Queue:
         key = name, self.checked

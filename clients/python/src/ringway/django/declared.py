@@ -27,6 +27,11 @@ def known() -> list[Task[..., Any]]:
     return list(_tasks.values())
 
 
+def get(path: str) -> Task[..., Any] | None:
+    """Like :func:`find`, without an import."""
+    return _tasks.get(path)
+
+
 def find(path: str) -> Task[..., Any] | None:
     """The task whose function has this dotted path."""
     if path in _tasks:

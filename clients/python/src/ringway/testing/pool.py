@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from functools import partial
@@ -256,6 +257,9 @@ class _Outlet:
             self._pool._origins[entry] = self.app, put
             self._pool._puts.append(put)
         return entry is None
+
+    def put_many(self, jobs: Sequence[NewJob]) -> list[bool]:
+        return [self.put(job) for job in jobs]
 
     def job(self, id: Label) -> JobHandle[Any]:
         return _Handle(self, id)

@@ -10,17 +10,20 @@ from json.encoder import encode_basestring_ascii as quote
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 
-from ringway.core.job import Postpone, Reject, Retry
+from ringway.core.job import CannotRun, Postpone, Reject, Retry
 from ringway.worker import streams
 
 TEXT_CHARACTERS_MAX = 8_000
 """The length of an error or a traceback. As JSON, it fits into one packet."""
 PACKAGE = os.path.dirname(os.path.dirname(__file__))
 OWN_FRAMES = (
-    *(f"{PACKAGE}/{it}" for it in ("worker/", "tasks.py", "hooks.py", "django/")),
+    *(os.path.join(PACKAGE, folder, "") for folder in ("worker", "pool", "django")),
+    *(os.path.join(PACKAGE, file) for file in ("tasks.py", "hooks.py")),
     "<frozen importlib",
 )
-CALLING_FRAMES = tuple(f"{os.path.dirname(os.__file__)}/{it}/" for it in ("asyncio", "importlib"))
+CALLING_FRAMES = tuple(
+    os.path.join(os.path.dirname(os.__file__), it, "") for it in ("asyncio", "importlib")
+)
 """The frames between those of the worker and the first one of the program."""
 
 
@@ -40,8 +43,17 @@ def result(value: Any) -> str:
     """The field for the value that the function has returned."""
     if value is None:
         return '"payload":""'
-    if isinstance(value, (bytes, str, bytearray, memoryview)):
-        return data("payload", value)
+    return data("payload", value if isinstance(value, str) else result_bytes(value))
+
+
+def result_bytes(value: Any) -> bytes:
+    """The value that the function has returned, as the result of its job."""
+    if value is None:
+        return b""
+    if isinstance(value, str):
+        return value.encode(errors="surrogateescape")
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return bytes(value)
     if isinstance(value, GeneratorType | AsyncGeneratorType):
         raise TypeError(
             "the function is a generator, so its code has not run: "
@@ -59,7 +71,7 @@ def failure(error: BaseException, /, **more: object) -> str:
     text = summary(error)
     fields: dict[str, Any] = {}
     if isinstance(error, Reject | Retry | Postpone):
-        streams.log(f"{type(error).__name__}: {text}\n")
+        streams.log(f"{'Reject' if type(error) is CannotRun else type(error).__name__}: {text}\n")
         retry = False if isinstance(error, Reject) else getattr(error, "delay", None)
         if retry is not None:
             fields["retry"] = retry

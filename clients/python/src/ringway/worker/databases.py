@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import gc
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
@@ -16,8 +16,8 @@ from ringway.worker import streams
 
 DJANGO = "django.db"
 
-Finish = Callable[[Any], Any]
-"""Runs an awaitable in the event loop of the worker."""
+Finish = Callable[[Any], Any] | None
+"""Runs an awaitable in the event loop of the worker. None if the job has only this thread."""
 
 
 def before_job(finish: Finish) -> None:
@@ -36,6 +36,41 @@ def after_job(finish: Finish) -> Exception | None:
 
     _in_each_thread(release, finish)
     return errors[0] if errors else None
+
+
+def within_job(work: Callable[[], Any]) -> Any:
+    """Calls a function as one job of this thread, while other threads run other jobs."""
+    before_job(None)
+    try:
+        result = work()
+    finally:
+        uncommitted = after_job(None)
+    if uncommitted:
+        raise uncommitted
+    return result
+
+
+async def within_async_job(work: Callable[[], Awaitable[Any]]) -> Any:
+    """Gives the queries of an async job a thread of their own, as Django does for a request."""
+    asgiref = sys.modules["asgiref.sync"]
+    uncommitted = None
+    async with asgiref.ThreadSensitiveContext() as context:
+        try:
+            result = await work()
+        finally:
+            threads = getattr(asgiref.SyncToAsync, "context_to_thread_executor", [context])
+            if context in threads:  # a job without queries needs no thread
+                uncommitted = await asgiref.sync_to_async(close_thread)()
+    if uncommitted:
+        raise uncommitted
+    return result
+
+
+def close_thread() -> Exception | None:
+    """Like :func:`after_job`, for a thread that ends. Other threads still need the pools."""
+    uncommitted = after_job(None)
+    _for_each_connection(lambda connection: connection.close())
+    return uncommitted
 
 
 def require_commit() -> None:
@@ -112,7 +147,7 @@ def _in_each_thread(action: Callable[[Any], None], finish: Finish) -> None:
     """Connections belong to threads, and async code makes its queries in a thread of asgiref."""
     _for_each_connection(action)
     asgiref = sys.modules.get("asgiref.sync")
-    if asgiref and getattr(asgiref.SyncToAsync.single_thread_executor, "_threads", True):
+    if finish and asgiref and getattr(asgiref.SyncToAsync.single_thread_executor, "_threads", True):
         finish(asgiref.sync_to_async(_for_each_connection)(action))
 
 

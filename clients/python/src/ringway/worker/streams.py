@@ -13,7 +13,7 @@ try:
     import ctypes
 
     libc: Any = ctypes.CDLL(None)
-except (ImportError, OSError):  # Python can be built without ctypes
+except (ImportError, OSError, TypeError):  # Python can lack ctypes, and Windows this library
     libc = None
 
 LINE_BUFFERED = 1

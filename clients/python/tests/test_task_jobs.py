@@ -1,0 +1,281 @@
+"""What the job of a task carries: its limits, and arguments with types. Also puts of many jobs."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import pickle
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from datetime import date, datetime, timezone
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
+from uuid import UUID
+
+import freezegun
+import pydantic
+import pytest
+from pools import PATIENCE
+from server import Proxy, until
+from test_work import running
+
+import ringway
+from ringway import testing
+from ringway.core.calls import read_call
+
+if TYPE_CHECKING:
+    from fractions import Fraction
+
+
+class Size(Enum):
+    SMALL = 1
+
+
+class Point(NamedTuple):
+    x: Decimal
+    y: int = 0
+
+
+class Sale(TypedDict):
+    day: date
+
+
+@dataclass
+class Order:
+    total: Decimal
+    sizes: tuple[Size, ...] = ()
+    parent: Order | None = None
+
+
+class Customer(pydantic.BaseModel):
+    since: date
+    limit: Decimal = pydantic.Field(Decimal(0), alias="creditLimit")
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr
+
+
+DAY = date(2026, 3, 1)
+CUSTOMER = Customer(since=DAY, creditLimit=Decimal("9.90"))
+
+
+@pytest.fixture
+def app(address: str, name: str) -> Iterator[ringway.Tasks]:
+    yield (app := ringway.Tasks(name, address))
+    app.close()
+
+
+def received(annotation: str, argument: str, reply_to: str = "order.flow") -> Any:
+    """The value that a task with this annotation gets for an argument in JSON."""
+    values, job = [], partial(testing.job, headers={"ringway-reply-to": reply_to})
+
+    def task(unknown: Fraction, value: Any) -> None:
+        values.append(value)
+
+    task.__annotations__["value"] = annotation
+    (app := ringway.Tasks("values")).task(task)
+    app(job(f'{{"task": "task", "args": [0, {argument}]}}'))
+    app(job(f'{{"task": "task", "args": [0], "kwargs": {{"value": {argument}}}}}'))
+    assert repr(values[0]) == repr(values[1])
+    return values[0]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "argument", "value"),
+    [
+        ("Decimal", '"9.90"', Decimal("9.90")),
+        ("list[Decimal]", "[12345678901234567.10]", [Decimal("12345678901234567.10")]),
+        ("datetime", '"2026-03-01T00:00:00Z"', datetime(2026, 3, 1, tzinfo=timezone.utc)),
+        ("date | None", '"2026-03-01"', DAY),
+        ("date | None", "null", None),
+        ("date | str", '"2026-03-01"', "2026-03-01"),
+        ("tuple[Size, UUID]", f'[1, "{UUID(int=1)}"]', [Size.SMALL, UUID(int=1)]),
+        ("dict[int, date]", '{"7": "2026-03-01"}', {7: DAY}),
+        ("dict[Size, int]", '{"1": 2}', {Size.SMALL: 2}),
+        ("Point", '["1.5"]', Point(Decimal("1.5"))),
+        ("Sale", '{"day": "2026-03-01"}', {"day": DAY}),
+        (
+            "Order",
+            '{"total": "1", "sizes": [1], "parent": {"total": "2"}}',
+            Order(Decimal(1), (Size.SMALL,), Order(Decimal(2))),
+        ),
+        ("list[Customer]", '[{"since": "2026-03-01", "creditLimit": "9.90"}]', [CUSTOMER]),
+        # Annotations check nothing.
+        ("date", '"tomorrow"', "tomorrow"),
+        ("Decimal", "true", True),
+        ("Order", "[]", []),
+        ("int", '"7"', "7"),
+        ("Fraction", '"1/2"', "1/2"),
+    ],
+)
+def test_a_step_gets_the_annotated_types(annotation: str, argument: str, value: Any) -> None:
+    assert repr(received(annotation, argument)) == repr(value)
+
+
+def test_other_jobs_keep_their_plain_json() -> None:
+    assert received("dict[int, date]", '{"7": "2026-03-01"}', "replies") == {"7": "2026-03-01"}
+    assert received("Customer | None", '{"since": "2026-03-01"}', "replies").since == DAY
+
+
+def test_types_last_between_steps_whose_results_stay_plain(
+    app: ringway.Tasks, address: str
+) -> None:
+    @app.task
+    def prices() -> list[Decimal]:
+        return [Decimal("9.90"), Decimal("0.10")]
+
+    @app.task
+    def double(price: Decimal) -> Order:
+        return Order(price * 2)
+
+    @app.task
+    def add(orders: list[Order]) -> Decimal:
+        return sum((order.total for order in orders), Decimal())
+
+    steps = {"prices": "", "double": 'each = "prices"', "add": 'input = "double"'}
+    after = {"prices": [], "double": ["prices"], "add": ["double"]}
+    with ringway.connect(address) as client, running(app.work, 2):
+        (flow := client.flow(app.name)).define(
+            "\n".join(
+                f'[{it}]\nqueue = "{app.name}"\ntask = "{it}"\nafter = {after[it]}\n{line}'
+                for it, line in steps.items()
+            )
+        )
+        assert flow.start().wait(PATIENCE).result == b'"20.00"'
+
+
+def test_models_of_pydantic() -> None:
+    same = ringway.Tasks("values").task(name="same")(lambda value: value)
+    with testing.Pool():
+        assert same.put({"a": [CUSTOMER]}).result() == {"a": [CUSTOMER]}
+        with pytest.raises(ringway.InvalidArgument, match="in a secret"):
+            same.put(Login(password=pydantic.SecretStr("x")))
+    with pytest.raises(ringway.Reject, match="wrong arguments for the task task: value"):
+        received("Customer", '{"since": "never"}')
+
+
+def test_dates_of_a_frozen_clock() -> None:
+    same = ringway.Tasks("values").task(name="same")(lambda *values: values)
+    with freezegun.freeze_time("2026-03-01 08:00"):
+        payload = same.payload(date.today(), datetime.now())
+    assert read_call(payload.encode())[1] == [DAY, datetime(2026, 3, 1, 8)]
+
+
+def test_null_stands_for_no_arguments() -> None:
+    assert read_call(b'{"task": "f", "args": null, "kwargs": null}') == ("f", [], {})
+    for payload in (b'{"task": null}', b'{"task": "f", "other": null}'):
+        with pytest.raises(ringway.Reject):
+            read_call(payload)
+
+
+def test_a_job_carries_its_limits_and_its_handler(app: ringway.Tasks) -> None:
+    @app.task
+    def refund(failed: ringway.FailedJob) -> list[Any]:
+        return [failed.id, failed.task, failed.attempts, failed.error, failed.args]
+
+    @app.task(retries=2, timeout="1m", on_failure=refund)
+    def charge(day: date, amount: int = 0) -> None: ...
+
+    charge.put(DAY)
+    charge.options(timeout=1.5, on_failure="other").put(DAY)
+    names = [f"ringway-{it}" for it in ("task", "attempts", "timeout", "on-failure")]
+    messages = app.queue.take(2)
+    assert [[it.headers[name] for name in names] for it in messages] == [
+        [b"charge", b"3", b"60000", b"refund"],
+        [b"charge", b"3", b"1500", b"other"],
+    ]
+    foreign = ringway.Tasks("other").task(name="f")(lambda failed: None)
+    wrong: list[dict[str, Any]] = [{"timeout": 0}, {"on_failure": foreign}, {"on_failure": print}]
+    for options in wrong:
+        with pytest.raises(ringway.InvalidArgument):
+            charge.options(**options)
+    failure = {"queue": app.name, "id": "a", "task": "charge", "attempts": 3, "error": "no"}
+    payloads = {"payload": charge.payload(DAY)}, {"payload_base64": "/w=="}, dict[str, str]()
+    with running(app.work):
+        for payload, args in zip(payloads, ([DAY], [], []), strict=True):
+            call = json.dumps({"task": "refund", "args": [failure | payload]})
+            app.queue.put(call, id="handler", headers={"ringway-task": "refund"})
+            assert refund.job("handler").result(PATIENCE) == ["a", "charge", 3, "no", args]
+
+
+def test_many_jobs_keep_their_order_and_their_options(app: ringway.Tasks) -> None:
+    task = app.task(name="f")(lambda value: None)
+    for id in ("finished", "waiting"):
+        task.options(id=id).put("earlier")
+    app.job("finished").cancel()
+    values = [*range(1200), "x" * 100_000, *["y" * 60_000] * 20]
+    named = [task.options(id=id).prepare(id) for id in ("finished", "waiting", "new", "new")]
+    later = task.options(delay="1h", tenant="t").prepare(0)
+    jobs = app.put_many([*map(task.prepare, values), *named, later])
+    assert [job.duplicate for job in jobs] == [False] * len(values) + [0, 1, 0, 1, 0]
+    assert (jobs[-1].state(), jobs[-1].details().tenant) == ("scheduled", "t")
+    stored = []
+    while messages := app.queue.take(4096):
+        stored += [read_call(message.read())[1][0] for message in messages]
+    assert stored == ["earlier", *values, "finished", "new"]
+    assert app.put_many([]) == []
+    for wrong in (7, task.options(priority=9).prepare(0)):
+        with pytest.raises(ringway.InvalidArgument):
+            app.put_many([task.prepare(0), wrong])  # type: ignore[list-item]
+    assert app.queue.stat()["ready"] == 0
+
+
+def test_many_jobs_stop_at_the_first_refusal(app: ringway.Tasks) -> None:
+    task = app.task(name="f")(lambda value: None)
+    app.queue.alter(messages_max=2)
+    jobs = [task.prepare(number) for number in range(5)]
+    with pytest.raises(ringway.QueueFull) as refused:
+        app.put_many(jobs)
+    assert list(refused.value.unstored) == [job.id for job in jobs[2:]]
+
+
+def test_many_jobs_wait_for_a_commit(app: ringway.Tasks) -> None:
+    task, callbacks = app.task(name="f")(lambda value: None), list[Any]()
+    app.on_commit = callbacks.append
+    app.put_many(map(task.prepare, range(3)))
+    assert app.queue.stat()["ready"] == 0
+    callbacks.pop()()
+    assert (app.queue.stat()["ready"], callbacks) == (3, [])
+
+
+def test_many_jobs_are_stored_once_if_the_reply_is_lost(
+    one_port: str, proxy: Proxy, name: str
+) -> None:
+    app = ringway.Tasks(name, proxy.address)
+    task = app.task(name="f")(lambda value: None)
+    app.queue.describe()
+    proxy.drop_replies_after = b"ringway-after-"
+    prepared = [task.prepare(0), task.options(id="own").prepare(1), task.prepare(2)]
+    with ringway.connect(one_port) as client, ThreadPoolExecutor(1) as thread:
+        queue, putting = client.open(name), thread.submit(app.put_many, prepared)
+        until(lambda: queue.stat()["ready"] == 3)
+        queue.ack(queue.take(2))  # these have finished when the producer returns
+        proxy.drop_replies_after = None
+        proxy.break_connections(drop_replies=False)
+        assert not any(job.duplicate for job in putting.result(PATIENCE))
+        assert queue.stat()["puts"] == 3
+    app.close()
+
+
+def test_async_puts(app: ringway.Tasks) -> None:
+    @app.task
+    def year(day: date) -> int:
+        return day.year
+
+    async def main() -> None:
+        jobs = [await year.aput(DAY), *await app.aput_many([year.prepare(DAY)])]
+        jobs.append(pickle.loads(pickle.dumps(jobs[0])))
+        assert await asyncio.gather(*(job.result(PATIENCE) for job in jobs)) == [2026] * 3
+        late = await year.options(delay="1h").aput(DAY)
+        with pytest.raises(ringway.DeadlineExceeded):
+            await late.wait(0.01)
+        assert await late.cancel() == "cancelled"
+
+    with running(app.work):
+        asyncio.run(main())
+    with testing.Pool():
+        asyncio.run(main())
