@@ -64,6 +64,15 @@ class Pool:
             self.ask(payload)
         return str(failed.value)
 
+    def refusals(self, *payloads: str) -> list[str]:
+        """The errors of jobs that no pool can run. Each waits 5 s for another pool, once."""
+        once, errors = {"ringway-attempts": "1"}, []
+        for call in [self.queue.call(it, headers=once, timeout=PATIENCE) for it in payloads]:
+            with pytest.raises(ringway.JobFailed) as failed:
+                call.result()
+            errors.append(str(failed.value))
+        return errors
+
     def ask_each(self, workers: int) -> list[bytes]:
         """The results of one job in each worker. The function must call ``meet`` of ``MEET``."""
         calls = [self.queue.call(str(workers), timeout=PATIENCE) for _ in range(workers)]

@@ -158,8 +158,9 @@ def test_ids(tasks: Any) -> None:
 @only_real
 def test_payloads_of_other_producers(tasks: Any, pool: Pool) -> None:
     assert pool.ask('{"task": "echo", "args": [1]}') == b"[[1], {}]"
-    assert "no task 'ech'; its tasks: about.me, awaits," in pool.error('{"task": "ech"}')
-    assert "wrong arguments for the task fails" in pool.error('{"task": "fails"}')
+    unknown, unfit = pool.refusals('{"task": "ech"}', '{"task": "fails"}')
+    assert "no task 'ech'; its tasks: about.me, awaits," in unknown
+    assert "wrong arguments for the task fails" in unfit
     for wrong in [b"\xff", b"[]", b"{}", b'{"task":"echo","args":{}}', b'{"task":"echo","a":1}']:
         assert "no call of a task" in pool.error(wrong)
     tasks.app.queue.set_schedule("each", tasks.echo.payload(5), cron="* * * * * *")

@@ -438,10 +438,10 @@ def test_tasks_run_in_threads_and_in_the_loop(address: str, name: str) -> None:
         # As the job of a schedule, this carries no limits.
         app.queue.put(hangs.payload(), id="bare")
         assert (app.job("bare").wait(PATIENCE).state, calls["hangs"]) == ("dead", 2)
-        for call, error in (
-            ({"task": "gone"}, "no task"),
-            ({"task": "blocks", "args": [1]}, "wrong"),
-        ):
+        payloads = json.dumps({"task": "gone"}), json.dumps({"task": "blocks", "args": [1]})
+        once = {"ringway-attempts": "1"}
+        refused = [app.queue.call(it, headers=once, timeout=PATIENCE) for it in payloads]
+        for call, error in zip(refused, ["no task", "wrong"], strict=True):
             with pytest.raises(ringway.JobFailed, match=error):
-                app.queue.request(json.dumps(call), timeout=PATIENCE)
+                call.result()
     app.close()

@@ -200,8 +200,9 @@ def test_any_queue_is_allowed_without_a_list_but_an_id_declares_none(
 
 def test_a_worker_runs_declared_tasks_and_nothing_else(project: Project, shop: Any) -> None:
     pool = project.work()
-    for path in ("os.abort", "shop.tasks.undeclared", "shop.cleanup.run", "shop.none.run", "", "."):
-        assert "is no task of this worker" in pool.error(json.dumps({"task": path}))
+    paths = "os.abort", "shop.tasks.undeclared", "shop.cleanup.run", "shop.none.run", "", "."
+    for error in pool.refusals(*(json.dumps({"task": path}) for path in paths)):
+        assert "is no task of this worker" in error
     assert not (pool.folder / "imported").exists()
     assert pool.ask('{"task": "shop.mails.greet", "args": ["Ann"]}') == b'"Hello, Ann"'
     assert finished(shop.elsewhere.using(backend="default").enqueue()).status == "SUCCESSFUL"

@@ -44,7 +44,6 @@ struct Fields<'a> {
     traceback: Option<&'a RawValue>,
     retry: Option<serde_json::Value>,
     deliveries_max: Option<u32>,
-    refuse: Option<bool>,
     #[serde(borrow, default, deserialize_with = "also_null")]
     progress: Option<&'a RawValue>,
     progress_base64: Option<String>,
@@ -114,7 +113,8 @@ impl Fields<'_> {
                 retry: self.retry.as_ref().map_or(Retry::BackOff, retry),
                 deliveries_max: self.deliveries_max.unwrap_or(0),
                 is_interrupted: self.interrupted == Some(true),
-                is_refused: self.refuse == Some(true),
+                // An older pool takes this word for the usual back-off.
+                is_refused: self.retry.as_ref().is_some_and(|it| it == "elsewhere"),
                 ..JobError::new(readable(error))
             };
             return Line::Answer(self.job, Err(error));
@@ -131,7 +131,6 @@ impl Fields<'_> {
             || self.retry.is_some()
             || self.deliveries_max.is_some()
             || self.interrupted.is_some()
-            || self.refuse.is_some()
             || self.error.is_some() && self.job.is_none();
         if is_unclear && !has_result {
             return Line::Log;

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from ringway.core.control import Controls, Failure, JobDetails, JobState, Schedule
     from ringway.core.failures import FailedJob
     from ringway.core.flows import RunState, StepState
-    from ringway.core.job import Cancelled, Job, Postpone, Reject, Retry
+    from ringway.core.job import Cancelled, CannotRun, Job, Postpone, Reject, Retry
     from ringway.core.options import Options
     from ringway.core.parts import Part
     from ringway.core.records import NewMessage
@@ -103,7 +103,7 @@ _HOMES = {
     "ringway.core.control": "Controls Failure JobDetails JobState Schedule",
     "ringway.core.failures": "FailedJob",
     "ringway.core.flows": "RunState StepState",
-    "ringway.core.job": "Cancelled Job Postpone Reject Retry",
+    "ringway.core.job": "Cancelled CannotRun Job Postpone Reject Retry",
     "ringway.core.options": "Options",
     "ringway.core.parts": "Part",
     "ringway.core.records": "NewMessage",
@@ -156,6 +156,7 @@ __all__ = [
     "Retry",
     "Postpone",
     "Cancelled",
+    "CannotRun",
     "Tasks",
     "Task",
     "current_job",

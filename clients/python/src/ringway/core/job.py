@@ -35,7 +35,11 @@ class Reject(Exception):
 
 
 class CannotRun(Reject):
-    """This pool lacks the task of a job, or the arguments do not fit its version of the task."""
+    """Raised by a pool's function: this pool cannot run the job, for example as it lacks the task.
+
+    The job goes to another pool, and has used no attempt. If all pools refuse it, it fails with
+    this error, and unlike after a plain :class:`Reject` its retries apply.
+    """
 
 
 class Retry(Exception):

@@ -100,7 +100,7 @@ class Attempt:
         path = self._call["task"]
         if (task := declared.find(path)) is None:
             raise CannotRun(
-                f"{path!r} is no task of this worker: deploy workers before producers, or add the"
+                f"{path!r} is no task of this worker: deploy a worker that has it, or add the"
                 " module that declares it to the option imports"
             )
         self.is_async = inspect.iscoroutinefunction(task.func)
@@ -184,7 +184,7 @@ class Attempt:
 
     def _fail(self, raised: BaseException) -> None:
         job, error = self._job, inner(raised)
-        if isinstance(error, Postpone):
+        if isinstance(error, Postpone | CannotRun):
             return
         job.error_text = write_error(error)
         whole = "".join(traceback.format_exception(error))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ringway.core import arguments, requests
-from ringway.core.job import Job, Postpone, Reject, Retry
+from ringway.core.job import CannotRun, Job, Postpone, Reject, Retry
 from ringway.core.replies import Settled
 from ringway.core.requests import Request
 from ringway.core.routing import partition_of_id
@@ -24,7 +24,7 @@ DELAY_SECONDS_MAX = (requests.REJECT - 1) // 1000
 class Outcome:
     """``text`` is the result or the error. Without a ``delay``, the queue's back-off applies."""
 
-    kind: Literal["done", "failed", "rejected", "postponed"]
+    kind: Literal["done", "failed", "rejected", "postponed", "refused"]
     text: bytes = b""
     traceback: bytes = b""
     delay: float | None = None
@@ -42,7 +42,7 @@ class Outcome:
             request = requests.postpone(queue, lease, index, arguments.milliseconds(self.delay, ""))
             request.partition = partition_of_id(lease)
             return request
-        retry = self.kind == "failed"
+        retry = self.kind != "rejected"
         error = self.text, self.traceback
         return requests.failed(queue, lease, index, *error, self.delay, retry, attempts)
 
@@ -67,9 +67,10 @@ def of_error(job: Job, raised: BaseException, stop_reason: str = "") -> Outcome:
     summary = stop_reason if was_stopped else answers.summary(error)
     whole = answers.printable("".join(answers.explain(raised).format()))
     is_planned = was_stopped or isinstance(error, Reject | Retry)
-    log.warning("%r has failed: %s", job, summary if is_planned else whole.rstrip())
+    if not (is_refused := isinstance(error, CannotRun)):
+        log.warning("%r has failed: %s", job, summary if is_planned else whole.rstrip())
     return Outcome(
-        "rejected" if isinstance(error, Reject) else "failed",
+        "refused" if is_refused else "rejected" if isinstance(error, Reject) else "failed",
         answers.printable(job.error_text or summary)[: answers.TEXT_CHARACTERS_MAX].encode(),
         whole[-answers.TEXT_CHARACTERS_MAX :].encode(),
         delay,

@@ -87,6 +87,8 @@ class Pool:
         """The partitions in which this subscription has begun a job."""
         self._has_one_attempt = False
         self._credit = 0
+        self._alive = 0.0
+        """When the last request was sent that is known to have reached the server in time."""
         self._credit_bytes = min(settings.concurrency * limits.JOB_BYTES, limits.CREDIT_BYTES_MAX)
         self._progress_bytes = 0
         self._will_flush = self._credit_may_differ = False
@@ -117,14 +119,15 @@ class Pool:
         self._watches.queue, self._watches.group = queue, group
         self._note_description(description)
 
-        def request() -> requests.Request[int]:
-            self._credit = max(self._wanted_credit(), 1)
-            credit = self._credit, self._credit_bytes
-            return requests.subscribe(queue, group, *credit, lease=limits.POOL_LEASE_SECONDS)
+        def request(lease: float) -> requests.Request[int]:
+            self._credit, self._alive = max(self._wanted_credit(), 1), monotonic()
+            return requests.subscribe(queue, group, self._credit, self._credit_bytes, lease=lease)
 
-        first = request()
-        first.renew = lambda: request().body
+        first, old = request(limits.POOL_LEASE_SECONDS), request(limits.OLD_POOL_LEASE_SECONDS)
+        first.renew = lambda: request(limits.POOL_LEASE_SECONDS).body
+        old.renew = lambda: request(limits.OLD_POOL_LEASE_SECONDS).body
         self.channel.engine.at_part(first, queue, any_part() % description.parts)
+        first.version, first.fallback, old.partition = 6, old, first.partition
         self._feed = _Feed(first, opened, self._accept, self._detach, self._lose_feed)
         self._feed.began = self._note_subscribed
         self.channel.engine.subscribe(self._feed, deadline)
@@ -239,6 +242,7 @@ class Pool:
         now = monotonic()
         for index, delivered in enumerate(delivery.messages):
             claim = Claim(queue, delivery.lease, index, self._generation, now)
+            claim.may_be_lost = now - self._alive > limits.FROZEN_SECONDS
             if self.channel.is_closed:
                 back = requests.not_begun(queue, delivery.lease, range(index, index + 1))
                 self.channel.engine.start(back, REQUEST_SECONDS, Callback())
@@ -314,7 +318,8 @@ class Pool:
     def _needs_consent(self, run: Run) -> bool:
         """The server takes any other job of a lost pool for begun, once it knows the places."""
         is_known = self._is_attached(run) and partition_of_id(run.claim.lease) in self._announced
-        return not is_known or run.may_be_last or (self._has_one_attempt and not run.has_own_limit)
+        may_be_last = run.may_be_last or (self._has_one_attempt and not run.has_own_limit)
+        return not is_known or may_be_last or run.claim.may_be_lost
 
     async def _get_consent(self, run: Run, is_late: bool) -> bool:
         if not self._may_begin(run) or not (is_late or self._needs_consent(run)):
@@ -449,11 +454,22 @@ class Pool:
         self._answer("wait")
         self._settler.trim()
         if (feed := self._feed) and feed.id:
+            self._show_life(feed)
             self._tend_runs()
             send = partial(self.channel.send, timeout=REQUEST_SECONDS)
             send(requests.describe(feed.queue), answered=self._note_description)
             for report in self._places.reports():
                 send(requests.report(feed.queue, report))
+
+    def _show_life(self, feed: _Feed) -> None:
+        """Without a request on the connection of the subscription, its jobs would return."""
+        ping, sent = requests.ping(), monotonic()
+        ping.subscription, ping.repeat_for = feed.id, 0
+
+        def answered(_: None) -> None:
+            self._alive = max(self._alive, sent)
+
+        self.channel.send(ping, REQUEST_SECONDS, answered)
 
     def _tend_runs(self) -> None:
         """Announces the jobs that have run for a while, so that their attempts are shown, and count

@@ -49,12 +49,20 @@ class Claim:
     renewed: float
     is_announced: bool = False
     """Whether the server knows that the job has begun."""
+    may_be_lost: bool = False
+    """Whether the pool was silent for so long that another one may have the job by now."""
 
     def begin(self, workers: int, attempts: int, **fields: bool) -> Request[str]:
         """Tells the server that the job begins or runs."""
-        place = {"lease": self.lease, "index": self.index}
-        value = {**place, "workers": workers, "attempts_max": attempts, **fields}
-        request = requests.control(self.queue, "begin", value)
+        return self._control("begin", workers=workers, attempts_max=attempts, **fields)
+
+    def refuse(self) -> Request[str]:
+        """Tells the server that this pool cannot run the job."""
+        return self._control("refuse")
+
+    def _control(self, name: str, **fields: int) -> Request[str]:
+        value = {"lease": self.lease, "index": self.index, **fields}
+        request = requests.control(self.queue, name, value)
         request.partition = partition_of_id(self.lease)
         return request
 

@@ -10,8 +10,11 @@ from ringway.core.arguments import Seconds
 from ringway.core.job import Job
 from ringway.errors import InvalidArgument
 
-POOL_LEASE_SECONDS = 43_199.999
-"""This lease time tells the server that a subscription is that of a pool."""
+POOL_LEASE_SECONDS, OLD_POOL_LEASE_SECONDS = 43_199.997, 43_199.999
+"""This lease time tells the server that a subscription is that of a pool whose jobs share a
+process, and which shows that it is alive. A server before version 6 knows only the second."""
+FROZEN_SECONDS = 4
+"""After so long without an answered sign of life, the server may have given a pool up."""
 POOL_RENEW_SECONDS = 3600
 DETACHED_LEASE_SECONDS, DETACHED_RENEW_SECONDS = 10, 2
 """The lease of a job whose subscription has ended, and how often it is renewed."""

@@ -9,7 +9,15 @@ from time import monotonic
 
 from ringway.core import requests
 from ringway.core.replies import Settled
-from ringway.errors import Conflict, Forbidden, NoSuchQueue, TooLarge, Unsupported
+from ringway.errors import (
+    Conflict,
+    Forbidden,
+    InvalidOption,
+    NoSuchQueue,
+    RingwayError,
+    TooLarge,
+    Unsupported,
+)
 from ringway.pool.channel import Channel
 from ringway.pool.outcomes import Outcome
 from ringway.pool.runs import Claim, Identity, Run, Stage
@@ -45,6 +53,8 @@ class Settler:
             claim, outcome = run.claim, run.outcome
             if outcome.kind == "done" and not outcome.text and not run.has_caller:
                 acks.setdefault((claim.queue, claim.lease), []).append((run, claim))
+            elif outcome.kind == "refused":
+                self._channel.spawn(self._refuse(run, claim))
             else:
                 request = outcome.request(claim.queue, claim.lease, claim.index, run.terms.attempts)
                 self._send(request, [(run, claim)])
@@ -66,6 +76,21 @@ class Settler:
             if has_room and monotonic() < end:
                 break
             self.take_kept(identity)
+
+    async def _refuse(self, run: Run, claim: Claim) -> None:
+        """Passes a job on to the other pools. It fails if there are none, or the server is old."""
+        self._channel.complain("cannot run a job", run.outcome.text.decode())
+        try:
+            is_last = await self._channel.ask(claim.refuse(), inf) == "last"
+        except (Unsupported, InvalidOption):
+            is_last = True
+        except RingwayError as error:
+            return self._failed([(run, claim)], error)
+        if is_last:
+            run.outcome.kind = "failed"
+            self.offer(run)
+        else:
+            self._forget(run)
 
     def _send(self, request: requests.Request[Settled], sent: Sent) -> None:
         self._channel.send(request, inf, partial(self._answered, sent), partial(self._failed, sent))

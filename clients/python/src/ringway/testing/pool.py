@@ -18,7 +18,7 @@ from ringway.core.arguments import Label, Seconds
 from ringway.core.calls import read_call, read_result
 from ringway.core.control import JobDetails, read_job
 from ringway.core.deadline import Timeout
-from ringway.core.job import Postpone, Reject, Retry
+from ringway.core.job import CannotRun, Postpone, Reject, Retry
 from ringway.core.options import Options
 from ringway.core.records import MESSAGE_BYTES_MAX, Record
 from ringway.errors import DeadlineExceeded, Fate, RingwayError, TooLarge
@@ -206,7 +206,7 @@ class Pool:
                 return queue.postpone(entry, error.delay, self._tick())
             put.exceptions.append(raised)
             delay = error.delay if isinstance(error, Retry) else None
-            delay = inf if isinstance(error, Reject) else delay
+            delay = inf if isinstance(error, Reject) and not isinstance(error, CannotRun) else delay
             text = delivery.error_text or summary(error)
             queue.fail(entry, text, delay, delivery.deliveries_max, self._tick())
         else:

@@ -71,9 +71,11 @@ def failure(error: BaseException, /, **more: object) -> str:
     text = summary(error)
     fields: dict[str, Any] = {}
     if isinstance(error, Reject | Retry | Postpone):
-        streams.log(f"{'Reject' if type(error) is CannotRun else type(error).__name__}: {text}\n")
+        streams.log(f"{type(error).__name__}: {text}\n")
         retry = False if isinstance(error, Reject) else getattr(error, "delay", None)
-        if retry is not None:
+        if isinstance(error, CannotRun):
+            fields["retry"] = "elsewhere"
+        elif retry is not None:
             fields["retry"] = retry
     else:
         streams.log(whole)

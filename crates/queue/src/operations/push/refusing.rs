@@ -40,7 +40,9 @@ impl Store {
                 let since_ns = self.refusals.first_ns(named).unwrap_or(now.ns);
                 let left_ms =
                     (since_ns + REFUSED_GRACE_NS).saturating_sub(now.ns).div_ceil(1_000_000);
-                if left_ms == 0 {
+                // The caller of a job that would expire meanwhile is better served by the error.
+                let expires_ms = self.catalog.get(queue)?.expires_at_ms(&self.segments, &one);
+                if left_ms == 0 || expires_ms.is_some_and(|at_ms| at_ms <= now.ms() + 2 * left_ms) {
                     self.refusals.forget(named);
                     return Ok(Passed::Last);
                 }
