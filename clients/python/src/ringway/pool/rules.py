@@ -382,7 +382,7 @@ class Pool:
 
     def _time_out(self, run: Run) -> None:
         """Fails a job at once. Its handler keeps its place until it returns."""
-        text = f"TimeoutError: it has not ended within its time limit of {run.terms.timeout:g} s"
+        text = f"TimeoutError: it took longer than its time limit of {run.terms.timeout:g} s"
         log.warning("%r has failed: %s", run.job, text)
         run.job.timed_out = True
         self._overdue.add(run)
