@@ -23,6 +23,7 @@ from server import Proxy, until
 from test_work import running
 
 import ringway
+import ringway.testing
 from ringway import testing
 from ringway.core.calls import read_call
 
@@ -200,6 +201,23 @@ def test_a_job_carries_its_limits_and_its_handler(app: ringway.Tasks) -> None:
             call = json.dumps({"task": "refund", "args": [failure | payload]})
             app.queue.put(call, id="handler", headers={"ringway-task": "refund"})
             assert refund.job("handler").result(PATIENCE) == ["a", "charge", 3, "no", args]
+
+
+def test_a_unit_test_runs_the_handler_of_a_final_failure() -> None:
+    app, told = ringway.Tasks("shop"), []
+
+    @app.task
+    def refund(failed: ringway.FailedJob) -> None:
+        told.append((failed.id, failed.task, failed.attempts, failed.error, failed.args))
+
+    @app.task(retries=1, on_failure=refund)
+    def charge(day: date) -> None:
+        raise OSError("no bank")
+
+    with ringway.testing.Pool() as pool:
+        assert charge.options(id="a").put(DAY).wait().state == "dead"
+        pool.run()
+    assert told == [("a", "charge", 2, "OSError: no bank", [DAY])]
 
 
 def test_many_jobs_keep_their_order_and_their_options(app: ringway.Tasks) -> None:

@@ -214,7 +214,9 @@ def test_the_time_limit_of_the_pool_cancels_async_jobs(address: str, queue: ring
         finally:
             told.append(job.timed_out)
 
-    queue.put(id="a", headers={"ringway-timeout": "soon"})
+    with pytest.raises(ringway.InvalidOption, match="ringway-timeout"):
+        queue.put(id="a", headers={"ringway-timeout": "soon"})
+    queue.put(id="a")
     with running(with_asyncio, address, queue.name, handle, attempts=2, timeout=0.02):
         job = queue.job("a").wait(PATIENCE)
     assert (job.state, job.attempts, told) == ("dead", 2, [True, True])

@@ -128,3 +128,27 @@ assert set(dir(ringway)) == set(ringway.__all__)
 for name in ringway.__all__: getattr(ringway, name)
 """
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+@pytest.mark.parametrize("end", ["deadline", "drain"])
+def test_a_function_cleans_up_when_its_time_is_over(
+    address: str, name: str, tmp_path: Path, end: str
+) -> None:
+    code = """
+import pathlib, time
+def handle(job):
+    try:
+        pathlib.Path("begun").touch()
+        time.sleep(300)
+    finally:
+        pathlib.Path("told").touch()
+"""
+    limit = ("--deadline", "3s") if end == "deadline" else ("--drain", "0s")
+    flags = ("--deliveries-max", "1", *limit, "--python", "tasks:handle")
+    with ringway.connect(address) as client:
+        with working(address, name, tmp_path, code, *flags):
+            call = client.declare(name).call(b"", timeout=120)
+            until((tmp_path / ("told" if end == "deadline" else "begun")).exists, 90)
+        with pytest.raises(ringway.JobFailed, match=r"took longer|has ended before the job"):
+            call.result()
+    assert (tmp_path / "told").exists()

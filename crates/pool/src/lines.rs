@@ -123,6 +123,13 @@ impl Pool {
         outcome: Result<Vec<u8>, JobError>,
     ) -> Result<(), &'static str> {
         let worker = &mut self.workers[number];
+        // The signal has caused this error, so the job fails for the reason of the signal.
+        if outcome.is_err()
+            && let Some((_, verdict)) = worker.warned.take()
+        {
+            worker.condemn(verdict);
+            return Ok(());
+        }
         // A log line such as `{}` has ended the job before its real answer.
         if meant.is_some() && meant == worker.ended_without_number {
             worker.manner.set(Manner::Numbered);

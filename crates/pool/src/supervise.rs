@@ -14,7 +14,7 @@ use ringway_client::pool::JobError;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::assign::WAIT_MAX;
-use super::family::{kill_group, set_mark};
+use super::family::{kill_group, set_mark, signal_cancellation};
 use super::lines::Manner;
 use super::pool::{Event, Pool};
 use super::process::{Happening, Process};
@@ -30,6 +30,8 @@ const LIVES: Duration = Duration::from_millis(200);
 const STARTS_WITHIN: Duration = Duration::from_secs(10);
 /// How long a process may take to end after its last job.
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
+/// How long a Python function may clean up after its time limit, or at the end of a drain.
+const CLEANS_UP_WITHIN: Duration = Duration::from_secs(1);
 /// How far apart the signals can be that a service manager sends to all processes of the pool.
 const SAME_SIGNAL: Duration = Duration::from_secs(1);
 /// Workers that may crash one after the other before the next one has to wait.
@@ -182,7 +184,8 @@ impl Pool {
         let Some(process) = worker.process.take() else { return };
         kill_group(process.pid);
         self.guard.remove(process.pid);
-        let (was, verdict, now) = (worker.state, worker.verdict.take(), Instant::now());
+        let warned = worker.warned.take().filter(|_| job.is_some()).map(|(_, verdict)| verdict);
+        let (was, verdict, now) = (worker.state, worker.verdict.take().or(warned), Instant::now());
         worker.state = State::Pausing(now);
         if worker.is_suspect && verdict.is_none() && worker.manner.get() == Manner::Trusted {
             worker.manner.set(Manner::Lingering);
@@ -321,11 +324,19 @@ impl Pool {
             worker.note_reading();
         }
         let worker = &mut self.workers[number];
-        if let Some(deadline) = deadline.map(humantime::format_duration) {
-            let why = format!("the job took longer than its deadline of {deadline}");
-            worker.condemn(Verdict::Fault(why));
-        } else if self.ending.is_some_and(|ending| ending.until <= now) {
-            worker.condemn(Verdict::PoolEnded);
+        let verdict = match deadline.map(humantime::format_duration) {
+            Some(it) => Verdict::Fault(format!("the job took longer than its deadline of {it}")),
+            None if self.ending.is_some_and(|ending| ending.until <= now) => Verdict::PoolEnded,
+            None => return,
+        };
+        match (&worker.process, &worker.warned) {
+            (Some(process), None) if !self.options.work.is_program() => {
+                signal_cancellation(process.pid, false);
+                worker.warned = Some((now, verdict));
+                self.retire(number);
+            }
+            (_, Some((at, _))) if now - *at < CLEANS_UP_WITHIN => {}
+            _ => worker.condemn(verdict),
         }
     }
 

@@ -90,6 +90,8 @@ pub struct Worker {
     pub is_suspect: bool,
     /// When the process was told that its job is cancelled.
     pub cancelled: Option<Instant>,
+    /// When the process was told that its time is over, and the verdict unless its job succeeds.
+    pub warned: Option<(Instant, Verdict)>,
     pub verdict: Option<Verdict>,
     pub figures: Figures,
     /// Starts that have failed one after the other.
@@ -124,6 +126,7 @@ impl Worker {
             ended_without_number: None,
             is_suspect: false,
             cancelled: None,
+            warned: None,
             verdict: None,
             figures: Figures::default(),
             failed_starts: 0,

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import os
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -18,7 +20,7 @@ from ringway.core.arguments import Label, Seconds
 from ringway.core.calls import read_call, read_result
 from ringway.core.control import JobDetails, read_job
 from ringway.core.deadline import Timeout
-from ringway.core.job import CannotRun, Postpone, Reject, Retry
+from ringway.core.job import ON_FAILURE, TASK, CannotRun, Postpone, Reject, Retry
 from ringway.core.options import Options
 from ringway.core.records import MESSAGE_BYTES_MAX, Record
 from ringway.errors import DeadlineExceeded, Fate, RingwayError, TooLarge
@@ -209,6 +211,8 @@ class Pool:
             delay = inf if isinstance(error, Reject) and not isinstance(error, CannotRun) else delay
             text = delivery.error_text or summary(error)
             queue.fail(entry, text, delay, delivery.deliveries_max, self._tick())
+            if entry.state == "dead" and (handler := entry.headers.get(ON_FAILURE)):
+                _Outlet(self, app).put(_failure_job(app.name, entry, handler.decode(), text))
         else:
             queue.complete(entry, text, self._tick())
         finally:
@@ -219,6 +223,16 @@ class Pool:
         self._loop = self._loop or asyncio.new_event_loop()
         run: Any = asyncio.run if self._loop.is_running() else self._loop.run_until_complete
         return in_thread(run, awaitable)
+
+
+def _failure_job(queue: str, entry: Entry, handler: str, error: str) -> NewJob:
+    """The job that a server puts for the task which a dead job names."""
+    message = entry.message
+    failed = {"queue": queue, "id": entry.id, "task": entry.task, "attempts": entry.attempts}
+    failed |= {"error": error, "payload": message.payload}
+    attributes = {"headers": {TASK: handler}, "tenant": message.tenant, "priority": entry.priority}
+    call = json.dumps({"task": handler, "args": [failed]})
+    return NewJob(call, os.urandom(12).hex(), attributes, has_random_id=True)
 
 
 class _Outlet:
