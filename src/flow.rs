@@ -99,7 +99,7 @@ struct Instance {
 struct StepResult {
     #[command(flatten)]
     instance: Instance,
-    /// Name of the step
+    /// Name of the step; STEP.3 is one item of a step with `each`, counted from 0
     step: String,
     /// Its result; `-` for stdin
     #[arg(default_value = "", allow_negative_numbers = true)]

@@ -5,9 +5,16 @@ use std::ffi::OsString;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{ArgGroup, Args, Subcommand};
-use ringway_client::{Client, Code, Error, QueueId, Schedule, ScheduleRule, WORKFLOW_SUFFIX};
+use ringway_client::{
+    Client, Code, Error, FullSchedule, QueueId, Schedule, ScheduleAttributes, ScheduleRule,
+    WORKFLOW_SUFFIX,
+};
 use ringway_command::remedy::failure;
+use ringway_command::units::{Span, count_within};
+use ringway_protocol::limits::DURATION_MS_MAX;
+use ringway_protocol::record::{ATTEMPTS, ON_FAILURE, TASK, TIMEOUT};
 use ringway_shell::input::payload;
+use ringway_shell::message::HeaderText;
 use ringway_shell::moment::Moment;
 use ringway_shell::{Session, SessionArguments, in_session};
 use serde_json::json;
@@ -22,6 +29,7 @@ Examples:
   ringway schedule set nightly --cron '0 3 * * *' --zone Europe/Berlin --queue reports sales
   ringway schedule set billing --cron @monthly --flow invoices '{}'
   ringway schedule set poll --cron '*/10 * * * * *' --queue feeds      every ten seconds
+  ringway schedule set sync --cron @hourly --queue api --task sync --attempts 3 --timeout 5m
   ringway schedule ls                   the next and the last run, and why one was refused
   ringway schedule run nightly          once now, in addition to its times
   ringway schedule pause nightly
@@ -97,6 +105,25 @@ struct SetArguments {
     /// Tenant of the messages
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
+    /// 0 to 7; 7 goes first [default: for a task the most used one of its queue, otherwise 0]
+    #[arg(long, value_name = "PRIORITY", value_parser = count_within::<u8>(0..=7))]
+    priority: Option<u8>,
+    /// Task of the jobs; without a payload, it is called without arguments
+    #[arg(long, value_name = "TASK")]
+    task: Option<String>,
+    /// How often a job runs at most
+    #[arg(long, value_name = "COUNT", value_parser = count_within::<u32>(1..=u32::MAX.into()))]
+    attempts: Option<u32>,
+    /// Time limit of one attempt
+    #[arg(long, value_name = "DURATION", allow_hyphen_values = true,
+        value_parser = Span::within(1, DURATION_MS_MAX))]
+    timeout: Option<Span>,
+    /// Task that is called when a job has failed for good
+    #[arg(long, value_name = "TASK")]
+    on_failure: Option<String>,
+    /// A named value for the consumer; may be given again
+    #[arg(long, value_name = "NAME=VALUE")]
+    header: Vec<HeaderText>,
     /// Run also if the previous job or instance is not finished
     #[arg(long)]
     overlap: bool,
@@ -109,9 +136,14 @@ struct SetArguments {
 pub fn run(arguments: ScheduleArguments) -> Outcome {
     let ScheduleArguments { session, verb } = arguments;
     in_session(session, |session| {
+        let mut attributes = ScheduleAttributes::default();
         let schedule = match &verb {
             Verb::Ls { name, target } => return list(session, name.as_deref(), target),
-            Verb::Set(arguments) => set(session, arguments)?,
+            Verb::Set(arguments) => {
+                let set = set(session, arguments)?;
+                attributes = set.attributes;
+                set.schedule
+            }
             Verb::Run(named) => named.change(session, Client::run_schedule)?,
             Verb::Pause(named) => named.change(session, Client::pause_schedule)?,
             Verb::Resume(named) => named.change(session, Client::resume_schedule)?,
@@ -127,13 +159,16 @@ pub fn run(arguments: ScheduleArguments) -> Outcome {
             (.., None) => "is paused".to_owned(),
         };
         let sentence = format!("schedule {} of {} {news}", schedule.rule.name, schedule.queue);
-        session.answer(&json!(schedule), &sentence)
+        session.answer(&json!(FullSchedule::new(schedule, attributes)), &sentence)
     })
 }
 
-fn set(session: &mut Session, arguments: &SetArguments) -> Result<Schedule, Failure> {
+fn set(session: &mut Session, arguments: &SetArguments) -> Result<FullSchedule, Failure> {
     let Named { name, target } = &arguments.schedule;
-    let text = String::from_utf8(payload(&arguments.payload)?);
+    let text = match (payload(&arguments.payload)?, &arguments.task) {
+        (payload, Some(task)) if payload.is_empty() => Ok(json!({ "task": task }).to_string()),
+        (payload, _) => String::from_utf8(payload),
+    };
     let rule = ScheduleRule {
         name: name.clone(),
         cron: arguments.cron.clone(),
@@ -146,7 +181,8 @@ fn set(session: &mut Session, arguments: &SetArguments) -> Result<Schedule, Fail
     };
     let queue = target.open(session)?.expect("clap asks for it");
     let namesakes = session.client.all_schedules(Some(name)).map_err(failure)?;
-    let schedule = session.client.set_schedule(queue, &rule).map_err(failure)?;
+    let schedule = session.client.set_schedule_with(queue, &rule, &arguments.attributes());
+    let schedule = schedule.map_err(failure)?;
     for Schedule { queue, .. } in namesakes.iter().filter(|it| it.queue != schedule.queue) {
         let warning = format!(
             "{queue} also has a schedule {name}, which stays; to delete it: \
@@ -159,15 +195,16 @@ fn set(session: &mut Session, arguments: &SetArguments) -> Result<Schedule, Fail
 
 fn list(session: &mut Session, name: Option<&str>, target: &Target) -> Outcome {
     let found = match target.open(session)? {
-        Some(queue) => session.client.schedules(queue),
-        None => session.client.all_schedules(name).inspect(|_| session.warn_if_incomplete()),
+        Some(queue) => session.client.full_schedules(Some(queue), None),
+        None => session.client.full_schedules(None, name).inspect(|_| session.warn_if_incomplete()),
     };
     let mut found = found.map_err(failure)?;
     found.retain(|schedule| name.is_none_or(|name| name == schedule.rule.name));
     if session.json {
         return session.document(&json!(found));
     }
-    let rows = found.into_iter().map(|Schedule { queue, rule, next_ms, last, refused, .. }| {
+    let found = found.into_iter().map(|it| it.schedule);
+    let rows = found.map(|Schedule { queue, rule, next_ms, last, refused, .. }| {
         vec![
             rule.name,
             queue,
@@ -184,6 +221,23 @@ fn list(session: &mut Session, name: Option<&str>, target: &Target) -> Outcome {
 
 fn moment(ms: u64) -> String {
     humantime::format_rfc3339_seconds(Moment::of_ms(ms).0).to_string()
+}
+
+impl SetArguments {
+    fn attributes(&self) -> ScheduleAttributes {
+        let mut attributes = ScheduleAttributes::default();
+        attributes.priority = self.priority;
+        let named = [
+            (TASK, self.task.clone()),
+            (ATTEMPTS, self.attempts.map(|attempts| attempts.to_string())),
+            (TIMEOUT, self.timeout.map(|Span(it)| it.as_millis().max(1).to_string())),
+            (ON_FAILURE, self.on_failure.clone()),
+        ];
+        let named = named.into_iter().filter_map(|(name, value)| Some((name.into(), value?)));
+        let headers = self.header.iter().map(|it| (it.name.clone(), it.value.clone()));
+        attributes.headers.extend(headers.chain(named));
+        attributes
+    }
 }
 
 impl Target {

@@ -197,9 +197,11 @@ func TestJobsAreListedRetriedAndDeleted(t *testing.T) {
 func TestSchedules(t *testing.T) {
 	ctx := begin(t)
 	q := declare(ctx, t)
+	priority := 5
 	rule := ringway.Schedule{
 		Name: "leap", Cron: "0 3 29 2 *", Zone: "Europe/Berlin", Payload: []byte{0xff},
 		Tenant: "shop", Overlap: true, SkipMissed: true,
+		Priority: &priority, Headers: map[string]string{"ringway-attempts": "2"},
 	}
 	set := must(q.SetSchedule(ctx, rule))(t)
 	equal(t, set.Schedule, rule)

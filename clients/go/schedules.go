@@ -23,6 +23,12 @@ type Schedule struct {
 	Overlap bool
 	// SkipMissed leaves out times that are over a minute ago. Otherwise they have one run together.
 	SkipMissed bool
+	// Priority is from 0 to 7. If it is nil, a task gets the priority that most messages of the
+	// queue have had, and any other message 0.
+	Priority *int
+	// Headers are those of the messages. Of the reserved names, they may have "ringway-task",
+	// "ringway-attempts", "ringway-timeout" (in milliseconds) and "ringway-on-failure".
+	Headers map[string]string
 }
 
 // ScheduleInfo is a schedule with its state. Fields without a value are zero.
@@ -46,6 +52,13 @@ func (q *Queue) SetSchedule(ctx context.Context, s Schedule) (*ScheduleInfo, err
 	rule := withoutEmpty(object{"zone": s.Zone, "tenant": s.Tenant})
 	rule["name"], rule["cron"] = s.Name, s.Cron
 	rule["overlap"], rule["skip_missed"] = s.Overlap, s.SkipMissed
+	// Earlier servers refuse these fields, also if they are empty.
+	if s.Priority != nil {
+		rule["priority"] = *s.Priority
+	}
+	if len(s.Headers) > 0 {
+		rule["headers"] = s.Headers
+	}
 	rule = withBytes(rule, "payload", s.Payload)
 	info, err := q.scheduleRequest(ctx, request{}, "set_schedule", rule)
 	if err == nil {
@@ -126,6 +139,8 @@ type scheduleJSON struct {
 		Overlap       bool
 		SkipMissed    bool `json:"skip_missed"`
 	}
+	Priority      *int
+	Headers       map[string]string
 	Paused        bool
 	NextMS        int64 `json:"next_ms"`
 	Last, Refused struct {
@@ -141,6 +156,7 @@ func (s *scheduleJSON) info() *ScheduleInfo {
 			Name: rule.Name, Cron: rule.Cron, Zone: rule.Zone, Tenant: rule.Tenant,
 			Payload: bytesOf(rule.Payload, rule.PayloadBase64),
 			Overlap: rule.Overlap, SkipMissed: rule.SkipMissed,
+			Priority: s.Priority, Headers: s.Headers,
 		},
 		Paused: s.Paused, NextAt: timeOf(s.NextMS), LastAt: timeOf(s.Last.AtMS), LastID: s.Last.ID,
 		RefusedAt: timeOf(s.Refused.AtMS), RefusedReason: s.Refused.Reason,

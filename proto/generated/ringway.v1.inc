@@ -4967,7 +4967,7 @@ pub struct Controls {
     pub key_batches: ::core::option::Option<bool>,
 }
 /// Which schedule to create or replace.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetScheduleRequest {
     /// The queue's name. NAME.flow starts the workflow NAME.
     #[prost(string, tag = "1")]
@@ -4977,7 +4977,7 @@ pub struct SetScheduleRequest {
     pub rule: ::core::option::Option<ScheduleRule>,
 }
 /// When a schedule runs, and which message it puts.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScheduleRule {
     /// The name, which is unique within the queue.
     #[prost(string, tag = "1")]
@@ -5000,6 +5000,17 @@ pub struct ScheduleRule {
     /// Whether times that are over a minute ago are left out. Otherwise they have one run together.
     #[prost(bool, tag = "7")]
     pub skip_missed: bool,
+    /// The priority of the message, from 0 to 7. Without one, a task gets the priority that most
+    /// messages of its queue have had, and any other message 0.
+    #[prost(uint32, optional, tag = "8")]
+    pub priority: ::core::option::Option<u32>,
+    /// The headers of the message, such as `ringway-task`, `ringway-attempts`, `ringway-timeout` and
+    /// `ringway-on-failure`. Responses have them only if they have the payload.
+    #[prost(map = "string, string", tag = "9")]
+    pub headers: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Names a schedule.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5012,7 +5023,7 @@ pub struct ScheduleRequest {
     pub name: ::prost::alloc::string::String,
 }
 /// A schedule and its state.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Schedule {
     /// The name of its queue.
     #[prost(string, tag = "1")]

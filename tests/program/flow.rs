@@ -73,6 +73,29 @@ fn an_instance_can_be_followed_mended_and_ended() {
 }
 
 #[test]
+fn the_compensation_of_the_manual_ends_its_instance_as_cancelled() {
+    let server = Server::start(&["--shards", "2"]);
+    let (_, rest) = PAGE.split_once("reminders\n\n```toml\n").expect("the page has the example");
+    let (client, wait) = (server.client(), Duration::from_secs(60));
+    let order = client.workflow("order");
+    order.define(rest.split_once("```").expect("a block ends").0).expect("defined");
+    order.start("1", b"").expect("started");
+    order.signal("1", "approve", b"yes").expect("it is kept");
+    order.complete("1", "charge", b"paid").expect("completed");
+    let take = |name| {
+        let queue = client.declare(name, None).expect("made");
+        client.take(queue, &TakeOptions { wait, ..TakeOptions::default() }).expect("taken")
+    };
+    let ship = take("shipping");
+    client.nack_with(&ship, &[ship.all()], Retry::Never).expect("it failed");
+    let refund = take("refunds");
+    let failure = refund.message(0).expect("a step").record.header("ringway-failure");
+    assert!(failure.is_some_and(|it| it.starts_with(b"ship: ")), "{failure:?}");
+    order.complete("1", "refund", b"").expect("completed");
+    assert_eq!(order.wait("1", wait).expect("it ends").state, "cancelled");
+}
+
+#[test]
 fn mistakes_are_explained() {
     let server = Server::start(&["--shards", "2"]);
     let folder = defined(&server);

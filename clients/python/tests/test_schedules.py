@@ -111,3 +111,31 @@ def test_a_job_with_the_id_of_a_run_does_not_absorb_it(client: ringway.Client, n
     queue.set_schedule("tick", "run", cron=EACH_SECOND)
     run = take(queue)
     assert run.payload == b"run" and run.id in [f"{it}.2" for it in ids]
+
+
+def test_the_job_of_a_schedule_has_its_attributes(client: ringway.Client, name: str) -> None:
+    reports = client.declare(name)
+    reports.set_schedule(
+        "rare",
+        '{"task": "sum"}',
+        cron="@yearly",
+        priority=5,
+        attempts=2,
+        time_limit="90s",
+        on_failure="alarm",
+        headers={"trace": "a81f"},
+    )
+    headers = {
+        "ringway-attempts": "2",
+        "ringway-timeout": "90000",
+        "ringway-on-failure": "alarm",
+        "trace": "a81f",
+    }
+    (schedule,) = reports.schedules()
+    assert (schedule.priority, schedule.headers) == (5, headers)
+    reports.run_schedule("rare")
+    job, expected = take(reports), {**headers, "ringway-task": "sum"}
+    assert job.priority == 5
+    assert {key: job.headers[key].decode() for key in expected} == expected
+    with pytest.raises(ringway.Refused, match="reserved"):
+        reports.set_schedule("rare", cron="@yearly", headers={"ringway-reply-to": "other.flow"})

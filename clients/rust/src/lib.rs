@@ -110,8 +110,9 @@ pub use ringway_jobs::definition::{Patch as QueuePatch, Value as OptionValue};
 pub use ringway_jobs::usage::{HostUsage, QueueUsage, Usage, Used};
 /// The values of job control.
 pub use ringway_jobs::words::{
-    Begin as JobBegin, Begun as JobBegun, Controls, Failure as JobFailure, Job, JobList, JobPage,
-    LabelledJob, Refusal as ScheduleRefusal, Rule as ScheduleRule, Run as ScheduleRun, Schedule,
+    Attributes as ScheduleAttributes, Begin as JobBegin, Begun as JobBegun, Controls,
+    Failure as JobFailure, FullSchedule, Job, JobList, JobPage, LabelledJob,
+    Refusal as ScheduleRefusal, Rule as ScheduleRule, Run as ScheduleRun, Schedule,
     State as JobState, Summary, Watched,
 };
 pub use ringway_protocol::greeting::{ServerId, Welcome};

@@ -23,6 +23,7 @@ use crate::requests::{
 };
 use crate::taken::{Message, Taken};
 use crate::{Controls, Job, JobList, JobPage, PlacedJob, Schedule, ScheduleRule, Watched};
+use crate::{FullSchedule, ScheduleAttributes};
 
 /// A queue's name and id.
 #[derive(Debug)]
@@ -288,6 +289,10 @@ of_queue! {
 
     /// Creates or replaces a schedule.
     fn set_schedule = set_schedule(rule: &ScheduleRule) -> Result<Schedule, Error>;
+
+    /// Creates or replaces a schedule whose messages have a priority or headers.
+    fn set_schedule_with = set_schedule_with(rule: &ScheduleRule, attributes: &ScheduleAttributes)
+        -> Result<FullSchedule, Error>;
 
     /// Deletes a schedule, and returns it as it was.
     fn remove_schedule = remove_schedule(name: &str) -> Result<Schedule, Error>;

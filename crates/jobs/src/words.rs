@@ -3,6 +3,8 @@
 //! Times are milliseconds since 1970. Payloads are texts. If one is not valid UTF-8, its field has
 //! the ending `_base64`.
 
+use std::collections::BTreeMap;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -45,15 +47,15 @@ pub enum Ask {
     Move(Move),
     /// A request about the settings of the queue, single deliveries, or moves in the background.
     Queue(crate::queues::Ask),
-    /// Creates or replaces a schedule of the queue. Reply: [`Schedule`].
-    SetSchedule(Rule),
-    /// Deletes the schedule with this name. Reply: the [`Schedule`] as it was.
+    /// Creates or replaces a schedule of the queue. Reply: [`FullSchedule`].
+    SetSchedule(FullRule),
+    /// Deletes the schedule with this name. Reply: the [`FullSchedule`] as it was.
     RemoveSchedule(String),
-    /// Lets a schedule leave out its times. Reply: [`Schedule`].
+    /// Lets a schedule leave out its times. Reply: [`FullSchedule`].
     PauseSchedule(String),
-    /// Lets a schedule continue with its next time. Reply: [`Schedule`].
+    /// Lets a schedule continue with its next time. Reply: [`FullSchedule`].
     ResumeSchedule(String),
-    /// Runs a schedule now, in addition to its times. Reply: [`Schedule`].
+    /// Runs a schedule now, in addition to its times. Reply: [`FullSchedule`].
     RunSchedule(String),
     /// Lists the schedules of the queue. Reply: [`Page`].
     Schedules(List),
@@ -265,7 +267,7 @@ impl std::ops::Deref for LabelledJob {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Summary {
     /// How many jobs have ended, by the name of their state; empty if the queue has had no ids.
-    pub ended: std::collections::BTreeMap<String, u64>,
+    pub ended: BTreeMap<String, u64>,
     /// The option whose limit holds back all ready messages now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
@@ -548,6 +550,89 @@ pub struct Rule {
     pub skip_missed: bool,
 }
 
+/// The attributes of a schedule's messages, besides their tenant.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Attributes {
+    /// From 0 to 7. Without one, a task gets the priority that most messages of its queue have had,
+    /// and any other message 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u8>,
+    /// Of the reserved names, they may have `ringway-task`, `ringway-attempts`, `ringway-timeout`
+    /// and `ringway-on-failure`. Replies have them only if they have the payload.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
+}
+
+impl Attributes {
+    /// Sets the priority.
+    #[must_use]
+    pub fn priority(self, priority: u8) -> Self {
+        Self { priority: Some(priority), ..self }
+    }
+
+    /// Adds a header.
+    #[must_use]
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.headers.insert(name.into(), value.into());
+        self
+    }
+}
+
+/// A rule with the attributes of its messages. Its JSON has the fields of both.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FullRule {
+    /// The rule.
+    #[serde(flatten)]
+    pub rule: Rule,
+    /// The attributes.
+    #[serde(flatten)]
+    pub attributes: Attributes,
+}
+
+impl From<Rule> for FullRule {
+    fn from(rule: Rule) -> Self {
+        Self { rule, attributes: Attributes::default() }
+    }
+}
+
+impl std::ops::Deref for FullRule {
+    type Target = Rule;
+
+    fn deref(&self) -> &Rule {
+        &self.rule
+    }
+}
+
+/// A schedule with the attributes of its messages. In JSON they are beside its rule, because
+/// released clients refuse a rule with further fields.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FullSchedule {
+    /// The schedule.
+    #[serde(flatten)]
+    pub schedule: Schedule,
+    /// The attributes.
+    #[serde(flatten)]
+    pub attributes: Attributes,
+}
+
+impl FullSchedule {
+    /// Joins the two parts.
+    pub fn new(schedule: Schedule, attributes: Attributes) -> Self {
+        Self { schedule, attributes }
+    }
+}
+
+impl std::ops::Deref for FullSchedule {
+    type Target = Schedule;
+
+    fn deref(&self) -> &Schedule {
+        &self.schedule
+    }
+}
+
 /// A schedule and its state.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Schedule {
@@ -602,7 +687,7 @@ pub struct List {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Page {
     /// The schedules; those of one queue in the order of their names.
-    pub schedules: Vec<Schedule>,
+    pub schedules: Vec<FullSchedule>,
     /// The request for the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Next>,

@@ -15,7 +15,7 @@ mod document;
 mod finish;
 mod group;
 pub mod input;
-mod message;
+pub mod message;
 pub mod moment;
 mod moving;
 mod options;

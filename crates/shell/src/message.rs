@@ -52,7 +52,9 @@ pub struct MessageArguments {
 /// A header as people write it: `NAME=VALUE`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HeaderText {
+    /// The text before the first `=`.
     pub name: String,
+    /// The text after it.
     pub value: String,
 }
 

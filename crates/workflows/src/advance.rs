@@ -1,4 +1,4 @@
-//! What results and signals change in an instance, and which steps begin then.
+//! What results change in an instance, and which steps begin then.
 
 use crate::definition::{Definition, Work};
 use crate::instance::{ITEMS_MAX, Instance, Part, Stage, Status};
@@ -41,7 +41,7 @@ impl Turn<'_> {
         self.step_changed(at);
     }
 
-    fn set_tasks(&mut self, at: usize, tasks: Vec<Task>) {
+    pub(crate) fn set_tasks(&mut self, at: usize, tasks: Vec<Task>) {
         self.instance.steps[at].tasks = tasks;
         self.step_changed(at);
         (0..self.instance.steps[at].tasks.len()).for_each(|task| self.task_changed(at, task));
@@ -54,59 +54,43 @@ impl Turn<'_> {
         }
         // A step follows those that it waits for, so one pass is enough.
         for at in 0..self.definition.steps.len() {
-            let is_over = |after: &usize| self.instance.steps[*after].stage.is_over();
-            if self.instance.steps[at].stage == Stage::Waiting
-                && self.definition.steps[at].after.iter().all(is_over)
-            {
-                if self.is_skipped(at) {
-                    self.enter(at, Stage::Skipped);
-                } else if self.instance.steps[at].tasks.is_empty() {
-                    self.begin(at, 1);
-                } else {
-                    // The signal came before the step.
-                    self.enter(at, Stage::Done);
-                }
+            if self.instance.steps[at].stage != Stage::Waiting || !self.is_reached(at) {
+                continue;
+            }
+            // Its result may have come before the step. Earlier versions did not check that one.
+            let early = self.instance.steps[at].tasks.first();
+            match early.map(|task| self.check_choice(at, &task.text)) {
+                _ if self.is_skipped(at) => self.enter(at, Stage::Skipped),
+                None => self.begin(at, 1),
+                Some(Ok(())) => self.enter(at, Stage::Done),
+                Some(Err(why)) => self.fail_to_begin(at, 1, &why),
             }
         }
         let steps = &self.instance.steps[..self.definition.steps.len()];
         if steps.iter().all(|step| step.stage.is_over()) {
-            self.end(Status::Done);
+            self.end(self.ending());
         } else if steps.iter().all(|step| step.stage != Stage::Running) {
             self.end(Status::Failed);
         }
     }
 
-    /// Returns true if earlier steps have chosen others instead of this one, or were all skipped.
-    fn is_skipped(&self, at: usize) -> bool {
-        let step = &self.definition.steps[at];
-        let is_skipped = |after: &usize| self.instance.steps[*after].stage == Stage::Skipped;
-        let is_left_out = |after: &usize| {
-            self.definition.steps[*after].chooses
-                && !is_skipped(after)
-                && !chosen(&self.instance.steps[*after].tasks[0].text).contains(&step.name)
-        };
-        !step.after.is_empty() && step.after.iter().all(is_skipped)
-            || step.after.iter().any(is_left_out)
-    }
-
     /// Replaces the tasks of a step by new ones, with this number of the attempt.
     pub(crate) fn begin(&mut self, at: usize, attempt: u32) {
-        let count = match self.definition.steps[at].each {
-            None => Ok(1),
-            Some(list) => {
-                items(self.definition, self.instance, (list, false)).map(|items| items.len())
-            }
-        };
-        match count {
-            Ok(count @ ..=ITEMS_MAX) => {
+        match self.count_tasks(at) {
+            Ok(count) => {
                 self.set_tasks(at, vec![self.attempt(at, attempt); count]);
                 self.enter(at, if count == 0 { Stage::Done } else { Stage::Running });
             }
-            Ok(_) => {
-                let why = format!("the list has more than {ITEMS_MAX} items");
-                self.fail_to_begin(at, attempt, &why);
-            }
             Err(why) => self.fail_to_begin(at, attempt, &why),
+        }
+    }
+
+    /// Returns the number of messages that a step needs, or why its list is invalid.
+    pub(crate) fn count_tasks(&self, at: usize) -> Result<usize, String> {
+        let Some(list) = self.definition.steps[at].each else { return Ok(1) };
+        match items(self.definition, self.instance, (list, false))?.len() {
+            count @ ..=ITEMS_MAX => Ok(count),
+            _ => Err(format!("the list has more than {ITEMS_MAX} items")),
         }
     }
 
@@ -126,52 +110,97 @@ impl Turn<'_> {
     /// Fails the first steps, because the input of the instance is too long.
     pub fn refuse_input(&mut self) {
         for at in 0..self.definition.steps.len() {
-            if self.definition.steps[at].after.is_empty() {
-                self.fail_to_begin(at, 1, LONG_INPUT);
+            if self.definition.steps[at].is_first() {
+                // No step may follow this failure, since it would lack the input too.
+                self.set_tasks(at, vec![Task::ended(1, Progress::Failed, LONG_INPUT.as_bytes())]);
+                self.enter(at, Stage::Failed);
             }
         }
         self.advance();
     }
 
+    /// Returns true after [`Turn::refuse_input`].
+    pub(crate) fn lacks_input(&self) -> bool {
+        let is_refused =
+            |task: &Task| task.progress == Progress::Failed && *task.text == *LONG_INPUT.as_bytes();
+        self.instance.steps[0].tasks.first().is_some_and(is_refused)
+    }
+
     fn fail_to_begin(&mut self, at: usize, attempt: u32, why: &str) {
-        self.set_tasks(at, vec![Task::ended(attempt, Progress::Failed, why.as_bytes())]);
-        self.enter(at, Stage::Failed);
+        let (progress, stage) = match self.definition.handles_failure_of(at) {
+            true => (Progress::Caught, Stage::Caught),
+            false => (Progress::Failed, Stage::Failed),
+        };
+        self.set_tasks(at, vec![Task::ended(attempt, progress, why.as_bytes())]);
+        self.enter(at, stage);
     }
 
     /// Takes the result of an attempt, which may be an earlier one. Returns false if the task has a
     /// result already.
     pub fn finish(&mut self, (at, task): (usize, usize), attempt: u32, result: &[u8]) -> bool {
         let step = &self.instance.steps[at];
+        // The task of a step that could not begin only holds the reason.
+        let has_no_message = || {
+            step.stage == Stage::Failed
+                && step.tasks.len() == 1
+                && (self.lacks_input() || self.count_tasks(at).is_err())
+        };
         if !self.instance.status.is_open()
             || !matches!(step.stage, Stage::Running | Stage::Failed)
             || step.tasks.get(task).is_none_or(|task| task.progress == Progress::Done)
+            || has_no_message()
         {
             return false;
         }
-        if self.definition.steps[at].chooses
-            && let Err(why) = self.check_choice(at, result)
-        {
+        if let Err(why) = self.check_choice(at, result) {
             return self.fail((at, task), attempt, why.as_bytes());
         }
         if step.tasks[task].attempt != attempt {
             self.withdraw((at, task));
         }
-        self.instance.task((at, task)).end(Progress::Done, result);
-        self.task_changed(at, task);
-        let step = &self.instance.steps[at];
-        if step.tasks.iter().all(|task| task.progress == Progress::Done) {
-            self.enter(at, Stage::Done);
-        } else if step.tasks.iter().any(|task| task.progress == Progress::Failed) {
-            return true;
-        } else if step.stage == Stage::Failed {
-            self.enter(at, Stage::Running);
-        }
-        self.resume();
-        self.advance();
+        self.accept((at, task), result);
         true
     }
 
-    fn check_choice(&self, at: usize, result: &[u8]) -> Result<(), String> {
+    /// Gives a task a result that was checked.
+    pub(crate) fn accept(&mut self, (at, task): (usize, usize), result: &[u8]) {
+        self.instance.task((at, task)).end(Progress::Done, result);
+        self.task_changed(at, task);
+        self.settle(at);
+    }
+
+    /// Gives a step the stage that its tasks have reached, and lets the instance go on.
+    pub(crate) fn settle(&mut self, at: usize) {
+        let tasks = &self.instance.steps[at].tasks;
+        let stage = if tasks.iter().any(|task| task.progress == Progress::Failed) {
+            Stage::Failed
+        } else if tasks.iter().any(|task| task.progress.is_under_way()) {
+            Stage::Running
+        } else if self.count_caught(at) > self.definition.steps[at].tolerates {
+            Stage::Caught
+        } else {
+            Stage::Done
+        };
+        if stage != self.instance.steps[at].stage {
+            self.enter(at, stage);
+        }
+        if stage != Stage::Failed {
+            self.resume();
+        }
+        self.advance();
+    }
+
+    /// Returns the number of tasks of a step whose failures are caught.
+    pub(crate) fn count_caught(&self, at: usize) -> u32 {
+        let tasks = self.instance.steps[at].tasks.iter();
+        tasks.filter(|task| task.progress == Progress::Caught).count() as u32
+    }
+
+    /// Refuses the result of a step that chooses if it names a step that does not follow.
+    pub(crate) fn check_choice(&self, at: usize, result: &[u8]) -> Result<(), String> {
+        if !self.definition.steps[at].chooses {
+            return Ok(());
+        }
         let steps = &self.definition.steps;
         let next = steps.iter().filter(|step| step.after.contains(&at));
         let names: Vec<&str> = next.map(|step| step.name.as_str()).collect();
@@ -183,37 +212,6 @@ impl Turn<'_> {
                 names.join(", ")
             )),
         }
-    }
-
-    /// Gives a step that waits for a signal its result, also before it begins. Returns false if the
-    /// step has its result.
-    pub fn signal(&mut self, at: usize, result: &[u8]) -> bool {
-        let step = &self.instance.steps[at];
-        if step.stage != Stage::Waiting {
-            let attempt = step.tasks.first().map_or(1, |task| task.attempt);
-            return self.finish((at, 0), attempt, result);
-        }
-        if !self.instance.status.is_open() || !step.tasks.is_empty() {
-            return false;
-        }
-        self.set_tasks(at, vec![Task::ended(1, Progress::Done, result)]);
-        true
-    }
-
-    /// Gives a step its result, whether it is under way or has failed.
-    pub fn complete(&mut self, at: usize, result: &[u8]) -> bool {
-        if self.instance.steps[at].stage.is_over() || !self.instance.status.is_open() {
-            return false;
-        }
-        if self.definition.steps[at].chooses && self.check_choice(at, result).is_err() {
-            return false;
-        }
-        self.withdraw_step(at);
-        self.set_tasks(at, vec![Task::ended(1, Progress::Done, result)]);
-        self.enter(at, Stage::Done);
-        self.resume();
-        self.advance();
-        true
     }
 
     /// Lets a failed instance go on.
@@ -253,7 +251,7 @@ impl Turn<'_> {
 
 /// Returns the names of steps in the result of a step that chooses the next ones: a text, or JSON
 /// that is a text, a list of texts, or an object with one of them as `next`.
-fn chosen(result: &[u8]) -> Vec<String> {
+pub(crate) fn chosen(result: &[u8]) -> Vec<String> {
     let text = |name: &Value| name.as_str().map_or_else(|| name.to_string(), Into::into);
     let names = |value: &Value| match value {
         Value::Null => Vec::new(),

@@ -21,7 +21,7 @@ impl Turn<'_> {
         let (attempt, message) = (state.attempt, state.message());
         let step = &self.definition.steps[at];
         let may_exist = match state.progress {
-            Progress::Done | Progress::Timed => false,
+            Progress::Done | Progress::Timed | Progress::Caught => false,
             Progress::Sent | Progress::Failed => message.is_some() || step.starts_workflow(),
             // The server may have ended after the message arrived, and before it noted that.
             Progress::Due | Progress::Leaving | Progress::Refused => step.work.queue().is_some(),
@@ -106,11 +106,16 @@ impl Turn<'_> {
             // The end of the instance cannot be told.
             return self.instance.task((at, task)).end(Progress::Done, b"");
         }
-        self.instance.task((at, task)).end(Progress::Failed, why);
-        if self.instance.steps[at].stage == Stage::Running {
-            self.enter(at, Stage::Failed);
+        let step = &self.definition.steps[at];
+        let is_caught =
+            self.definition.handles_failure_of(at) || self.count_caught(at) < step.tolerates;
+        if is_caught && step.starts_workflow() {
+            // The parent would ignore the result of a child that is repaired.
+            self.withdraw((at, task));
         }
-        self.advance();
+        let progress = if is_caught { Progress::Caught } else { Progress::Failed };
+        self.instance.task((at, task)).end(progress, why);
+        self.settle(at);
     }
 
     /// Ends attempts that have taken too long, and waits that are over.
@@ -128,7 +133,14 @@ impl Turn<'_> {
             }
             let timeout = humantime::format_duration(std::time::Duration::from_millis(timeout_ms));
             self.withdraw((at, task));
+            let is_awaited = self.note_timeout(at);
+            if is_awaited {
+                self.resume();
+            }
             self.try_again((at, task), format!("it took longer than {timeout}").as_bytes());
+            if is_awaited {
+                self.advance();
+            }
         }
     }
 

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use ringway_protocol::QueueName;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
-use ringway_protocol::record::check_label;
+use ringway_protocol::record::{ATTEMPTS, TASK, TIMEOUT, check_label};
 use ringway_values::{file, lookalike};
 use serde::Deserialize;
 use toml::Value;
 
+use crate::headers::check_headers;
 use crate::times::{moment_ms, stored_time_ms, time_ms};
 
 /// Longest text of a definition.
@@ -17,12 +18,18 @@ pub const DEFINITION_BYTES_MAX: usize = 64 << 10;
 pub const STEPS_MAX: usize = 100;
 /// Longest name of a step.
 const STEP_NAME_BYTES_MAX: usize = 64;
+/// The most urgent priority of a message.
+pub(crate) const PRIORITY_MAX: u8 = 7;
 /// How long finished instances can be looked up, unless the definition sets another time.
 const KEEP_MS: u64 = 7 * 86_400_000;
 
 /// The first and the longest pause before a further attempt, unless the step sets one.
 const PAUSE_MS: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 30_000;
+
+/// The settings of a step that earlier versions refuse, whatever their values are.
+const SINCE_FORMAT_13: [&str; 7] =
+    ["after_failure", "after_timeout", "cancel", "tolerate", "priority", "time_limit", "headers"];
 
 /// A valid definition.
 #[derive(Clone, PartialEq, Debug)]
@@ -33,6 +40,8 @@ pub struct Definition {
     pub finished: Option<String>,
     /// Each step follows those that it waits for.
     pub steps: Vec<Step>,
+    /// Whether it has settings that hosts before storage format 13 cannot read.
+    pub needs_format_13: bool,
 }
 
 /// A step. Other steps are named by their index.
@@ -42,6 +51,15 @@ pub struct Step {
     pub work: Work,
     /// The steps that end before this one begins.
     pub after: Vec<usize>,
+    /// It runs only if one of these steps has failed for good.
+    pub after_failure: Vec<usize>,
+    /// It runs only if an attempt of one of these steps has taken too long.
+    pub after_timeout: Vec<usize>,
+    pub branch: Branch,
+    /// Whether an instance in which it has run ends as cancelled.
+    pub cancels: bool,
+    /// How many of its items may fail without failing it.
+    pub tolerates: u32,
     /// The step whose result is the payload, instead of the input of the instance.
     pub input: Option<usize>,
     /// The step whose result is a list; each item gets a message.
@@ -62,6 +80,18 @@ pub struct Step {
     pub pause_ms: Option<u64>,
     /// The task of `ringway.Tasks` that it calls.
     pub task: Option<String>,
+    /// The priority of its messages, instead of that of the instance.
+    pub priority: Option<u8>,
+    /// Further headers of its messages.
+    pub headers: Vec<(String, String)>,
+}
+
+/// What has to happen for a step to run, or for all steps that it follows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Branch {
+    Main,
+    Failure,
+    Timeout,
 }
 
 /// Who does the work of a step.
@@ -93,6 +123,13 @@ struct Written {
     signal: bool,
     #[serde(default)]
     after: Vec<String>,
+    #[serde(default)]
+    after_failure: Vec<String>,
+    #[serde(default)]
+    after_timeout: Vec<String>,
+    #[serde(default)]
+    cancel: bool,
+    tolerate: Option<u32>,
     input: Option<String>,
     each: Option<String>,
     results: Option<Vec<String>>,
@@ -106,6 +143,10 @@ struct Written {
     retries: Option<u32>,
     pause: Option<String>,
     task: Option<String>,
+    priority: Option<u32>,
+    time_limit: Option<String>,
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
 }
 
 /// Reads a length of time in milliseconds.
@@ -130,12 +171,14 @@ impl Definition {
             return Err("a definition has at most 64 KiB".into());
         }
         let (mut keep_ms, mut finished, mut written) = (KEEP_MS, None, BTreeMap::new());
+        let mut needs_format_13 = false;
         for (name, value) in file::table(text)? {
             let placed = |why| format!("line {}: {name}: {why}", file::line_of(text, &[&name]));
             let string = |value| file::convert::<String>(value).map_err(|why| why.sentence);
             match (name.as_str(), value) {
                 (_, step @ Value::Table(_)) => {
                     check_step_name(&name)?;
+                    needs_format_13 |= SINCE_FORMAT_13.iter().any(|key| step.get(key).is_some());
                     let step: Written = file::convert(step).map_err(|why| {
                         let names: Vec<_> = [&name].into_iter().chain(&why.names).collect();
                         format!("line {}: step '{name}': {why}", file::line_of(text, &names))
@@ -163,7 +206,7 @@ impl Definition {
             ));
         }
         let steps = place(written, time_ms)?;
-        Ok(Self { keep_ms, finished, steps })
+        Ok(Self { keep_ms, finished, steps, needs_format_13 })
     }
 
     /// Returns the queues to which the steps and finished instances go.
@@ -175,6 +218,11 @@ impl Definition {
     /// Returns true if a step has `task` or `stop`, which earlier versions cannot read.
     pub fn has_new_settings(&self) -> bool {
         self.steps.iter().any(|step| step.task.is_some() || step.stops)
+    }
+
+    /// Returns true if another step follows the failure of this one.
+    pub(crate) fn handles_failure_of(&self, at: usize) -> bool {
+        self.steps.iter().any(|step| step.after_failure.contains(&at))
     }
 
     /// Refuses a definition that cannot work for the workflow with this name.
@@ -212,6 +260,16 @@ impl Work {
 }
 
 impl Step {
+    /// Returns all steps that it follows: after their results, failures or timeouts.
+    pub fn predecessors(&self) -> impl Iterator<Item = usize> {
+        self.after.iter().chain(&self.after_failure).chain(&self.after_timeout).copied()
+    }
+
+    /// Returns true if it begins with its instance.
+    pub fn is_first(&self) -> bool {
+        self.predecessors().next().is_none()
+    }
+
     /// Returns true if a client sends the result as a signal.
     pub fn is_signal(&self) -> bool {
         self.work == Work::Signal
@@ -231,6 +289,25 @@ impl Step {
     /// Returns true if its messages start instances of another workflow.
     pub fn starts_workflow(&self) -> bool {
         self.work.queue().is_some_and(|queue| queue.ends_with(crate::SUFFIX))
+    }
+
+    /// Checks the failures or timeouts that it follows, and finds its branch.
+    fn follow(self, earlier: &[Step]) -> Result<Self, String> {
+        let mut timed = self.after_timeout.iter().map(|at| &earlier[*at]);
+        if let Some(Step { name, .. }) = timed.find(|it| it.timeout_ms == 0) {
+            return Err(format!("after_timeout: give '{name}' a timeout"));
+        }
+        let branch = match (self.after_failure.is_empty(), self.after_timeout.is_empty()) {
+            (false, false) => {
+                return Err("it has after_failure or after_timeout, not both".into());
+            }
+            (false, true) => Branch::Failure,
+            (true, false) => Branch::Timeout,
+            (true, true) => {
+                self.after.iter().map(|at| earlier[*at].branch).min().unwrap_or(Branch::Main)
+            }
+        };
+        Ok(Self { branch, ..self })
     }
 }
 
@@ -263,6 +340,13 @@ fn place(mut written: BTreeMap<String, Written>, time_ms: ReadTime) -> Result<Ve
         {
             after.push(at.clone());
         }
+        let watched = || step.after_failure.iter().chain(&step.after_timeout);
+        if let Some(both) = watched().find(|watched| after.contains(watched)) {
+            return Err(format!(
+                "step '{name}' cannot follow both the result of '{both}' and its failure or timeout"
+            ));
+        }
+        after.extend(watched().cloned());
         after.sort();
         after.dedup();
         if let Some(unknown) = after.iter().find(|after| !names.contains(after)) {
@@ -281,11 +365,10 @@ fn place(mut written: BTreeMap<String, Written>, time_ms: ReadTime) -> Result<Ve
         };
         let (step, after) = (written.remove(&name).expect("it was found"), &waits_for[&name]);
         let index = |name: &String| placed.iter().position(|placed| placed == name);
-        let after = after.iter().filter_map(index).collect();
-        steps.push(
-            step.check(&name, (after, &placed), time_ms)
-                .map_err(|why| format!("step '{name}': {why}"))?,
-        );
+        let is_watched = |it| step.after_failure.contains(it) || step.after_timeout.contains(it);
+        let after = after.iter().filter(|it| !is_watched(it)).filter_map(index).collect();
+        let step = step.check(&name, (after, &placed), time_ms).and_then(|it| it.follow(&steps));
+        steps.push(step.map_err(|why| format!("step '{name}': {why}"))?);
         placed.push(name);
     }
     Ok(steps)
@@ -319,6 +402,7 @@ impl Written {
             text.as_deref().map_or(Ok(0), time_ms).map_err(|why| format!("{setting}: {why}"))
         };
         let delay_ms = span("delay", &self.delay)?;
+        let headers = self.headers(span("time_limit", &self.time_limit)?)?;
         let at = self.at.map(|at| match index(&at) {
             Some(step) => Ok(At::Result(step)),
             None => moment_ms(&at).map(At::Ms).map_err(|why| format!("at: {why}, or name a step")),
@@ -363,6 +447,11 @@ impl Written {
         Ok(Step {
             name: name.to_owned(),
             work,
+            after_failure: self.after_failure.iter().filter_map(index).collect(),
+            after_timeout: self.after_timeout.iter().filter_map(index).collect(),
+            branch: Branch::Main,
+            cancels: self.cancel,
+            tolerates: self.tolerate.unwrap_or(0),
             results: after.iter().copied().filter(is_wanted).collect(),
             after,
             input: self.input.as_ref().and_then(index),
@@ -375,7 +464,35 @@ impl Written {
             retries: self.retries,
             pause_ms: self.pause.is_some().then(|| span("pause", &self.pause)).transpose()?,
             task: self.task,
+            priority: self.priority.map(|priority| priority as u8),
+            headers,
         })
+    }
+
+    /// Checks the settings of its messages, and returns their headers.
+    fn headers(&self, time_limit_ms: u64) -> Result<Vec<(String, String)>, String> {
+        if self.tolerate.is_some() && self.each.is_none() {
+            return Err("tolerate: only a step with each has items that may fail".into());
+        }
+        if self.priority.is_some_and(|it| it > PRIORITY_MAX.into() || self.queue.is_none()) {
+            return Err("priority: it is 0 to 7, and only for a step with a queue".into());
+        }
+        let settings = [
+            (TASK, "task", self.task.is_some()),
+            (ATTEMPTS, "retries", self.retries.is_some()),
+            (TIMEOUT, "time_limit", self.time_limit.is_some()),
+        ];
+        let mut twice = settings.iter().filter(|it| it.2 && self.headers.contains_key(it.0));
+        if let Some((header, setting, _)) = twice.next() {
+            return Err(format!("it has {setting} or the header {header}, not both"));
+        }
+        let mut headers = self.headers.clone();
+        headers.extend((time_limit_ms > 0).then(|| (TIMEOUT.into(), time_limit_ms.to_string())));
+        check_headers(&headers)?;
+        if !headers.is_empty() && self.queue.as_ref().is_none_or(|it| it.ends_with(crate::SUFFIX)) {
+            return Err("only a step for workers can have headers or a time_limit".into());
+        }
+        Ok(headers.into_iter().collect())
     }
 }
 
@@ -459,6 +576,16 @@ mod tests {
             ("[a]\nsignal = true\ntask = 'mail'", "a step with a task needs the queue"),
             ("[a]\nqueue = 'q'\ntask = ''", "task: a name has"),
             ("[a]\nqueue = 'q'\nat = 7", "at: '7' is not a time"),
+            ("[a]\nqueue = 'q'\nafter_failure = 'b'", "waits for 'b', which is no step"),
+            ("[a]\nqueue = 'q'\nafter_failure = 'a'", "the steps a wait for each other"),
+            ("[a]\nqueue='q'\n[b]\nqueue='q'\ninput='a'\nafter_failure='a'", "cannot follow both"),
+            ("[a]\nqueue = 'q'\n[b]\nqueue = 'q'\nafter_timeout = 'a'", "give 'a' a timeout"),
+            ("[a]\nqueue = 'q'\ntolerate = 1", "only a step with each"),
+            ("[a]\nqueue = 'q'\npriority = 8", "priority: it is 0 to 7"),
+            ("[a]\nqueue = 'q.flow'\ntime_limit = '1s'", "only a step for workers"),
+            ("[a]\nqueue = 'q'\nheaders.ringway-reply-to = 'x'", "is reserved for the server"),
+            ("[a]\nqueue = 'q'\nheaders.ringway-timeout = '1s'", "number of milliseconds"),
+            ("[a]\nqueue = 'q'\nretries = 1\nheaders.ringway-attempts = '2'", "not both"),
         ] {
             let why = Definition::parse(text).expect_err(text);
             assert!(why.contains(expected), "{text}: {why}");

@@ -49,10 +49,13 @@ pub enum Stage {
     Done,
     Skipped,
     Failed,
+    /// It has failed for good, and other steps follow that. Since format 13.
+    Caught,
 }
 
 impl Stage {
-    const ALL: [Self; 5] = [Self::Waiting, Self::Running, Self::Done, Self::Skipped, Self::Failed];
+    const ALL: [Self; 6] =
+        [Self::Waiting, Self::Running, Self::Done, Self::Skipped, Self::Failed, Self::Caught];
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -60,13 +63,13 @@ impl Stage {
             Self::Running => "running",
             Self::Done => "done",
             Self::Skipped => "skipped",
-            Self::Failed => "failed",
+            Self::Failed | Self::Caught => "failed",
         }
     }
 
     /// Returns true if later steps need not wait any more.
     pub fn is_over(self) -> bool {
-        matches!(self, Self::Done | Self::Skipped)
+        matches!(self, Self::Done | Self::Skipped | Self::Caught)
     }
 }
 
@@ -74,7 +77,8 @@ impl Stage {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct StepState {
     pub stage: Stage,
-    /// When it has reached this stage, in milliseconds since 1970.
+    /// When it has reached this stage, in milliseconds since 1970. A step that waits has 0, until
+    /// a timeout occurs that it follows.
     pub since_ms: u64,
     pub tasks: Vec<Task>,
 }

@@ -10,10 +10,13 @@
 //! | `times` | reads times as people write them |
 //! | `instance` | the state of one run of a workflow, and its encoding |
 //! | `task` | the state of one message of a step, and its encoding |
-//! | `advance` | what results and signals change |
+//! | `advance` | what results change |
+//! | `branches` | which steps run after a choice, a failure or a timeout |
+//! | `given` | the results that clients give: signals, and `flow complete` |
 //! | `attempts` | what failures, timeouts, retries and cancellation change |
 //! | `results` | the results of steps, as later steps and callers get them |
 //! | `messages` | the messages that steps become |
+//! | `headers` | the headers that a step or a schedule may give its messages |
 //! | `arrived` | what the messages in the queue of a workflow mean |
 //! | `workflow` | all instances of one workflow |
 //! | `packed` | the index of finished instances that are only in the log |
@@ -27,7 +30,13 @@ mod arrived;
 #[cfg(feature = "engine")]
 mod attempts;
 #[cfg(feature = "engine")]
+mod branches;
+#[cfg(feature = "engine")]
 mod definition;
+#[cfg(feature = "engine")]
+mod given;
+#[cfg(feature = "engine")]
+mod headers;
 #[cfg(feature = "engine")]
 mod instance;
 #[cfg(feature = "engine")]
@@ -54,6 +63,8 @@ pub use advance::Now;
 pub use arrived::{id_of_start, names_step};
 #[cfg(feature = "engine")]
 pub use definition::{DEFINITION_BYTES_MAX, Definition};
+#[cfg(feature = "engine")]
+pub use headers::{check_headers, task_of_call};
 #[cfg(feature = "engine")]
 pub use instance::{Origin, Shed, replace_queues};
 #[cfg(feature = "engine")]

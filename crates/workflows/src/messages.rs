@@ -12,17 +12,17 @@ use ringway_protocol::limits::{
     ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, PAYLOAD_BYTES_MAX,
 };
 use ringway_protocol::record::{
-    ATTEMPTS, CORRELATION, FINAL, PART, REPEATS, REPLY_TO, RUN, TASK, TENANT,
+    ATTEMPTS, CORRELATION, FINAL, PART, REPEATS, REPLY_TO, RUN, TASK, TENANT, TIMEOUT,
 };
 use ringway_protocol::{Attribute, record};
 
 use crate::SUFFIX;
 use crate::advance::Now;
-use crate::definition::{At, Definition, Step};
+use crate::definition::{At, Definition, PRIORITY_MAX, Step};
+use crate::headers::HEADER_BYTES;
 use crate::instance::{Caller, Instance, Origin, Stage, Status};
-use crate::results::{call_of, items, outcome, result};
-use crate::show::reason;
-use crate::times::moment_ms;
+use crate::results::{call_of, items, moment_in, outcome, result, result_bytes};
+use crate::show::{failure, reason};
 
 /// Longest id of an instance.
 pub const ID_BYTES_MAX: usize = 128;
@@ -30,17 +30,20 @@ pub const ID_BYTES_MAX: usize = 128;
 pub const CANCELLED: &[u8] = b"the workflow was cancelled";
 /// Instances that may start each other at once, without other work or a delay between them.
 const NESTED_MAX: u32 = 16;
-/// The most urgent priority of a message.
-const PRIORITY_MAX: u8 = 7;
+/// The header that tells a step which failure it follows, and the most bytes of its value.
+const FAILURE: &str = "ringway-failure";
+const FAILURE_BYTES_MAX: usize = 500;
 /// The beginning of the headers with the results of earlier steps.
 const RESULT: &str = "ringway-result-";
 /// Results with fewer bytes than this always get their header.
 const SHORT_RESULT_BYTES: usize = 1_000;
 /// The header with the names of the steps whose results have no header.
 const OMITTED: &str = "ringway-omitted";
-/// Bytes of an attribute besides its value, and of a header besides its name and value.
+/// Bytes of an attribute besides its value, and of the one that refers to a blob.
 const ATTRIBUTE_BYTES: usize = 3;
-const HEADER_BYTES: usize = ATTRIBUTE_BYTES + 1;
+const BLOB_BYTES: usize = ATTRIBUTE_BYTES + 16;
+/// Why a step fails whose payload cannot be a blob.
+pub const TOO_LONG: &str = "its message would be longer than 64 KiB";
 
 /// Returns true if an instance can have this id.
 pub fn is_id(id: &str) -> bool {
@@ -51,6 +54,8 @@ pub fn is_id(id: &str) -> bool {
 pub struct Outgoing {
     pub queue: String,
     pub record: Vec<u8>,
+    /// The payload, if it is too long for the record.
+    pub blob: Vec<u8>,
     /// Whether it goes to the caller of the instance.
     pub is_answer: bool,
 }
@@ -69,12 +74,7 @@ pub fn wait(
     let Some(step) = definition.steps.get(at) else { return Ok(None) };
     let at_ms = match step.at {
         Some(At::Ms(at_ms)) => at_ms,
-        Some(At::Result(step)) => {
-            // A task returns its time as JSON.
-            let result = result(definition, instance, step);
-            let text = serde_json::from_slice::<String>(&result);
-            moment_ms(&text.unwrap_or_else(|_| String::from_utf8_lossy(&result).into()))?
-        }
+        Some(At::Result(step)) => moment_in(&result(definition, instance, step))?,
         None => 0,
     };
     let delay_ms = if attempt == 1 { step.delay_ms } else { step.pause_before(attempt) };
@@ -136,41 +136,58 @@ pub fn message(
     let Origin { tenant, priority, .. } = instance.origin();
     // The workflow makes the further attempts, so the queue must not multiply them.
     let retries = step.retries.filter(|_| child.is_none());
+    let failure = failure((definition, instance), step.after_failure.iter().copied());
+    let failure = failure.as_deref().map(|it| shortened(it, FAILURE_BYTES_MAX).as_bytes());
+    let time_limit = time_limit(step);
     let headers = [
         (TENANT, Some(tenant.as_bytes()).filter(|it| !it.is_empty())),
         (TASK, step.task.as_deref().map(str::as_bytes)),
         (ATTEMPTS, retries.map(|_| &b"1"[..])),
         (REPEATS, retries.filter(|retries| attempt <= *retries).map(|_| &b"1"[..])),
+        (TIMEOUT, time_limit.as_deref().map(str::as_bytes)),
+        (FAILURE, failure),
     ];
-    attributes.extend(
-        headers
-            .into_iter()
-            .filter_map(|(name, value)| Some(Attribute::Header { name, value: value? })),
-    );
-    let is_before = |it: &Step| it.after.is_empty() && it.work.queue() == step.work.queue();
-    let passes = lacks_room
-        && child.is_none()
-        && !step.after.is_empty()
-        && definition.steps.iter().any(is_before);
-    let priority = (priority + u8::from(passes)).min(PRIORITY_MAX);
+    let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    let own = step.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
+    attributes.extend(headers.chain(own).map(|(name, value)| Attribute::Header { name, value }));
+    let is_before = |it: &Step| it.is_first() && it.work.queue() == step.work.queue();
+    let passes =
+        lacks_room && child.is_none() && !step.is_first() && definition.steps.iter().any(is_before);
+    let priority = (step.priority.unwrap_or(*priority) + u8::from(passes)).min(PRIORITY_MAX);
+    let mut payload = payload((definition, instance), (at, task), lists)?;
+    if let Some(name) = &step.task {
+        payload = call_of(name, &payload);
+    }
+    // An instance does not take a blob as its input.
+    let is_long = payload.len() > PAYLOAD_BYTES_MAX && child.is_none();
+    let blob = if is_long { std::mem::take(&mut payload) } else { Vec::new() };
     attributes.extend((priority > 0).then_some(Attribute::Priority(priority)));
     let bytes = |attribute: &Attribute<'_>| match attribute {
         Attribute::Header { name, value } => HEADER_BYTES + name.len() + value.len(),
         _ => ATTRIBUTE_BYTES + 1,
     };
-    let used: usize = attributes.iter().map(bytes).sum();
+    let used = attributes.iter().map(bytes).sum::<usize>() + usize::from(is_long) * BLOB_BYTES;
     // An instance gets only the payload of its message.
     let results = match &child {
-        None => results((definition, instance), at, ATTRIBUTES_BYTES_MAX - used)?,
+        None => results((definition, instance), at, ATTRIBUTES_BYTES_MAX.saturating_sub(used))?,
         Some(_) => Vec::new(),
     };
     attributes.extend(results.iter().map(|(name, value)| Attribute::Header { name, value }));
     attributes.extend(child.as_ref().map(|child| Attribute::Key(child.as_bytes())));
-    let mut payload = payload((definition, instance), (at, task), lists)?;
-    if let Some(name) = &step.task {
-        payload = call_of(name, &payload);
-    }
-    write(step.work.queue().ok_or("the step has no queue")?, &attributes, &payload)
+    let queue = step.work.queue().ok_or("the step has no queue")?;
+    Ok(Outgoing { blob, ..write(queue, &attributes, &payload)? })
+}
+
+/// Returns the `timeout` of a step as the time limit of its jobs, if workers may interrupt them
+/// and the step has no other limit.
+fn time_limit(step: &Step) -> Option<String> {
+    let is_limit = step.stops && step.timeout_ms > 0 && !step.starts_workflow();
+    (is_limit && step.headers.iter().all(|it| it.0 != TIMEOUT)).then(|| step.timeout_ms.to_string())
+}
+
+/// Returns the beginning of a text.
+fn shortened(text: &str, bytes: usize) -> &str {
+    &text[..(0..=bytes).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0)]
 }
 
 /// Returns the value of `ringway-correlation` for an attempt.
@@ -198,7 +215,7 @@ fn of_parent(id: &str) -> Option<(&str, u32)> {
 /// Returns how many instances in a row have started each other at once, if a step of the instance
 /// with this id starts the next one.
 fn nesting(step: &Step, id: &str) -> u32 {
-    let is_at_once = step.after.is_empty() && step.delay_ms == 0;
+    let is_at_once = step.is_first() && step.delay_ms == 0;
     let before = of_parent(id).filter(|_| is_at_once).map_or(0, |(_, nesting)| nesting);
     before.saturating_add(1)
 }
@@ -219,8 +236,7 @@ pub fn child_id(
         return place + &ending;
     }
     let hash = xxhash_rust::xxh3::xxh3_64(place.as_bytes());
-    let end = (0..=room - 17).rfind(|end| place.is_char_boundary(*end)).unwrap_or(0);
-    format!("{}~{hash:016x}{ending}", &place[..end])
+    format!("{}~{hash:016x}{ending}", shortened(&place, room - 17))
 }
 
 /// Bytes that the headers of most messages fit, so that a record is allocated once.
@@ -228,11 +244,11 @@ const USUAL_HEADERS_BYTES: usize = 256;
 
 fn write(queue: &str, attributes: &[Attribute<'_>], payload: &[u8]) -> Result<Outgoing, String> {
     if payload.len() > PAYLOAD_BYTES_MAX {
-        return Err("its message would be longer than 64 KiB".into());
+        return Err(TOO_LONG.into());
     }
     let mut bytes = Vec::with_capacity(USUAL_HEADERS_BYTES + payload.len());
     record::write(&mut bytes, attributes, payload);
-    Ok(Outgoing { queue: queue.to_owned(), record: bytes, is_answer: false })
+    Ok(Outgoing { queue: queue.to_owned(), record: bytes, blob: Vec::new(), is_answer: false })
 }
 
 /// Returns the headers with the results of earlier steps, and one that names the results that are
@@ -247,7 +263,12 @@ fn results(
     let bytes = |(name, value): &(String, Vec<u8>)| HEADER_BYTES + name.len() + value.len();
     let fits = |header: &_| bytes(header) <= ATTRIBUTE_BYTES + ATTRIBUTE_VALUE_BYTES_MAX;
     for from in step.results.iter().filter(|from| instance.steps[**from].stage == Stage::Done) {
-        let (name, value) = (&*definition.steps[*from].name, result(definition, instance, *from));
+        let name = &*definition.steps[*from].name;
+        if result_bytes(instance, *from) > ATTRIBUTE_VALUE_BYTES_MAX {
+            omitted.push(name);
+            continue;
+        }
+        let value = result(definition, instance, *from);
         let is_optional =
             value.len() >= SHORT_RESULT_BYTES || [step.input, step.each].contains(&Some(*from));
         let header = (value.len() <= ATTRIBUTE_VALUE_BYTES_MAX)
@@ -278,7 +299,13 @@ fn end(
 ) -> Result<Outgoing, String> {
     let (mut payload, mut has_failed) = match instance.status {
         Status::Done => (outcome(definition, instance), false),
-        Status::Cancelled => (CANCELLED.to_vec(), true),
+        Status::Cancelled => {
+            // Otherwise a client has cancelled it, and its parent must not start another one.
+            let steps = &instance.steps[..definition.steps.len()];
+            let has_run = steps.iter().all(|step| step.stage.is_over());
+            let failure = failure((definition, instance), 0..steps.len()).filter(|_| has_run);
+            (failure.map_or(CANCELLED.to_vec(), String::into_bytes), true)
+        }
         _ => (reason(definition, instance).unwrap_or_default().into_bytes(), true),
     };
     if payload.len() > PAYLOAD_BYTES_MAX {

@@ -6,8 +6,10 @@ use std::borrow::Cow;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::definition::Definition;
+use crate::definition::{Branch, Definition};
 use crate::instance::{Instance, Stage};
+use crate::task::{Progress, Task};
+use crate::times::moment_ms;
 use crate::words::fields;
 
 /// Returns the items of the result of a step, which must be a list. A text is passed as its
@@ -18,8 +20,7 @@ pub fn items(
     (step, as_json): (usize, bool),
 ) -> Result<Vec<Vec<u8>>, String> {
     let (list, name) = (result(definition, instance, step), &definition.steps[step].name);
-    let list = list.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&list);
-    let items: Vec<&RawValue> = serde_json::from_slice(list)
+    let items = list_in(&list)
         .map_err(|why| format!("the result of step '{name}' is no list in JSON: {why}"))?;
     let item = |item: &RawValue| match item.get() {
         text if text.starts_with('"') && !as_json => serde_json::from_str(text)
@@ -30,23 +31,56 @@ pub fn items(
     items.into_iter().map(item).collect()
 }
 
+/// Returns the items of a list in JSON, as they are written.
+pub fn list_in(result: &[u8]) -> serde_json::Result<Vec<&RawValue>> {
+    serde_json::from_slice(result.strip_prefix("\u{feff}".as_bytes()).unwrap_or(result))
+}
+
+/// Returns the time in a result, in milliseconds since 1970.
+pub fn moment_in(result: &[u8]) -> Result<u64, String> {
+    // A task returns its time as JSON.
+    let text = serde_json::from_slice::<String>(result);
+    moment_ms(&text.unwrap_or_else(|_| String::from_utf8_lossy(result).into()))
+}
+
+/// Returns about how long the result of a step is, without writing it.
+pub fn result_bytes(instance: &Instance, step: usize) -> usize {
+    instance.steps[step].tasks.iter().map(|task| task.text.trim_ascii().len()).sum()
+}
+
 /// Returns the result of a step. With a message for each item, it is the list of their results.
 pub fn result<'a>(definition: &Definition, instance: &'a Instance, step: usize) -> Cow<'a, [u8]> {
     let state = &instance.steps[step];
+    // Other steps may have an error, or a result that came before they were skipped.
+    let tasks = if state.stage == Stage::Done { &state.tasks[..] } else { &[] };
     if definition.steps[step].each.is_none() {
-        return Cow::Borrowed(state.tasks.first().map_or(&[][..], |task| &task.text));
+        return Cow::Borrowed(tasks.first().map_or(&[][..], |task| &task.text));
     }
-    let results: Vec<Json> = state.tasks.iter().map(|task| Json::of(&task.text)).collect();
+    let json = |Task { progress, text, .. }: &Task| match progress {
+        Progress::Caught => Json::Error { error: String::from_utf8_lossy(text).into() },
+        _ => Json::of(text),
+    };
+    let results: Vec<Json> = tasks.iter().map(json).collect();
     Cow::Owned(serde_json::to_vec(&results).expect("texts are written to memory"))
+}
+
+/// Returns the steps whose results are the result of an instance. Reminders never change them,
+/// and the handlers of failures only if they have run.
+pub fn last_steps(definition: &Definition, instance: &Instance) -> Vec<usize> {
+    let is_done = |at: &usize| instance.steps[*at].stage == Stage::Done;
+    let counted = (0..definition.steps.len()).filter(|at| match definition.steps[*at].branch {
+        Branch::Main => true,
+        Branch::Failure => is_done(at),
+        Branch::Timeout => false,
+    });
+    let has_next = |at: &usize| counted.clone().any(|it| definition.steps[it].after.contains(at));
+    counted.clone().filter(|at| is_done(at) && !has_next(at)).collect()
 }
 
 /// Returns the result of an instance: that of its last step. If several steps are the last ones,
 /// it is an object with their results.
 pub fn outcome(definition: &Definition, instance: &Instance) -> Vec<u8> {
-    let is_done = |at: &usize| instance.steps[*at].stage == Stage::Done;
-    let has_next = |at: &usize| definition.steps.iter().any(|step| step.after.contains(at));
-    let all = 0..definition.steps.len();
-    let last: Vec<usize> = all.filter(|at| is_done(at) && !has_next(at)).collect();
+    let last = last_steps(definition, instance);
     if let [last] = last[..] {
         return result(definition, instance, last).into_owned();
     }
@@ -69,13 +103,14 @@ pub fn call_of(task: &str, payload: &[u8]) -> Vec<u8> {
 }
 
 /// A result within JSON: as it is if it is JSON, otherwise as a text, or as `{"base64": "…"}` if it
-/// is no text.
+/// is no text. An item that has failed is `{"error": "…"}`.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Json {
     Raw(Box<RawValue>),
     Text(String),
     Bytes { base64: String },
+    Error { error: String },
 }
 
 impl Json {

@@ -2,9 +2,16 @@
 
 use crate::definition::Definition;
 use crate::instance::{Instance, Stage, Status};
-use crate::results::{outcome, result};
+use crate::results::{last_steps, outcome, result, result_bytes};
 use crate::task::{Progress, Task, Trouble};
 use crate::words::{State, StepState, fields};
+
+/// Most bytes of a description in JSON, which has to fit a frame.
+const STATE_BYTES_MAX: usize = 1_040_000;
+const _: () = assert!(STATE_BYTES_MAX < ringway_protocol::limits::FRAME_BYTES_MAX, "it is a reply");
+/// JSON needs up to so many bytes for one byte of a text.
+const ESCAPE_BYTES: usize = 6;
+const NOT_SHOWN: &str = "its result is too long to be shown";
 
 /// Describes an instance without its payloads and steps.
 pub fn brief(workflow: &str, id: &str, (definition, instance): (&Definition, &Instance)) -> State {
@@ -24,16 +31,48 @@ pub fn brief(workflow: &str, id: &str, (definition, instance): (&Definition, &In
 pub fn whole(workflow: &str, id: &str, of: (&Definition, &Instance)) -> State {
     let (definition, instance) = of;
     let (input, input_base64) = fields(&instance.input);
-    let result = (instance.status == Status::Done).then(|| outcome(definition, instance));
-    let (result, result_base64) = result.map_or((None, None), |it| fields(&it));
     let steps = (0..definition.steps.len()).map(|at| step(of, at)).collect();
-    State { input, input_base64, result, result_base64, steps, ..brief(workflow, id, of) }
+    let mut state = State { input, input_base64, steps, ..brief(workflow, id, of) };
+    let bytes = |at| result_bytes(instance, at);
+    let is_short = |bytes: usize| bytes <= STATE_BYTES_MAX;
+    if instance.status == Status::Done
+        && is_short(last_steps(definition, instance).into_iter().map(bytes).sum())
+    {
+        (state.result, state.result_base64) = fields(&outcome(definition, instance));
+    }
+    // A result can appear twice, and the other half of the room is for all else.
+    if !is_short(4 * ESCAPE_BYTES * (0..definition.steps.len()).map(bytes).sum::<usize>()) {
+        shorten(&mut state);
+    }
+    state
+}
+
+/// Leaves the longest results out until a description fits a frame, that of the instance last.
+fn shorten(state: &mut State) {
+    fn bytes(value: &impl serde::Serialize) -> usize {
+        serde_json::to_vec(value).expect("texts are written to memory").len()
+    }
+    let mut total = bytes(state);
+    let mut done = Vec::from_iter(state.steps.iter_mut().filter(|step| step.state == "done"));
+    done.sort_by_cached_key(bytes);
+    while total > STATE_BYTES_MAX
+        && let Some(step) = done.pop()
+    {
+        total -= bytes(step);
+        (step.result, step.result_base64, step.reason) = (None, None, Some(NOT_SHOWN.into()));
+        total += bytes(step);
+    }
+    if total > STATE_BYTES_MAX {
+        (state.result, state.result_base64) = (None, None);
+    }
 }
 
 fn step((definition, instance): (&Definition, &Instance), at: usize) -> StepState {
     let (step, state) = (&definition.steps[at], &instance.steps[at]);
-    let mut result_fields = (None, None);
-    if state.stage == Stage::Done {
+    let (mut result_fields, mut reason) = ((None, None), state.tasks.iter().find_map(obstacle));
+    if state.stage == Stage::Done && result_bytes(instance, at) > STATE_BYTES_MAX {
+        reason = Some(NOT_SHOWN.into());
+    } else if state.stage == Stage::Done {
         result_fields = fields(&result(definition, instance, at));
     }
     let done = state.tasks.iter().filter(|task| task.progress == Progress::Done).count();
@@ -42,8 +81,8 @@ fn step((definition, instance): (&Definition, &Instance), at: usize) -> StepStat
         queue: step.work.queue().map(Into::into),
         state: state.stage.as_str().to_owned(),
         attempts: state.tasks.iter().map(|task| task.attempt).max().unwrap_or(0),
-        since_ms: state.since_ms,
-        reason: state.tasks.iter().find_map(obstacle),
+        since_ms: if state.stage == Stage::Waiting { 0 } else { state.since_ms },
+        reason,
         items: step.each.map(|_| (state.tasks.len() as u32, done as u32)),
         result: result_fields.0,
         result_base64: result_fields.1,
@@ -52,9 +91,31 @@ fn step((definition, instance): (&Definition, &Instance), at: usize) -> StepStat
 
 /// Returns why an instance does not continue, if it does not do so by itself.
 pub fn reason(definition: &Definition, instance: &Instance) -> Option<String> {
-    let ((at, _), task) = instance.tasks().find(|(_, task)| is_stuck(instance.status, task))?;
-    let name = definition.steps.get(at).map_or("end", |step| &step.name);
-    Some(format!("{name}: {}", obstacle(task)?))
+    let (place, _) = instance.tasks().find(|(_, task)| is_stuck(instance.status, task))?;
+    named_obstacle((definition, instance), place)
+}
+
+/// Returns the name and the error of the first of some steps whose failure is caught.
+pub fn failure(
+    (definition, instance): (&Definition, &Instance),
+    mut steps: impl Iterator<Item = usize>,
+) -> Option<String> {
+    let at = steps.find(|at| instance.steps[*at].stage == Stage::Caught)?;
+    let task = instance.steps[at].tasks.iter().position(|it| it.progress == Progress::Caught)?;
+    named_obstacle((definition, instance), (at, task))
+}
+
+/// Returns the obstacle of a task, after the name of its step. One of several items has its index
+/// at the end, as `flow complete` reads it.
+fn named_obstacle(
+    (definition, instance): (&Definition, &Instance),
+    (at, task): (usize, usize),
+) -> Option<String> {
+    let (step, tasks) = (definition.steps.get(at), &instance.steps[at].tasks);
+    let (name, obstacle) = (step.map_or("end", |step| &step.name), obstacle(&tasks[task])?);
+    let is_item = step.is_some() && tasks.len() > 1;
+    let item = if is_item { format!(" (item {name}.{task})") } else { String::new() };
+    Some(format!("{name}: {obstacle}{item}"))
 }
 
 /// Returns true if a task makes its instance stuck.
@@ -73,7 +134,9 @@ fn obstacle(task: &Task) -> Option<String> {
         (Some(Trouble::Stopped), _) => "the workflow is paused".into(),
         (Some(Trouble::Undefined), _) => "the workflow that it starts is not defined".into(),
         (Some(Trouble::ChildStuck), _) => "the instance that it has started is stuck".into(),
-        (None, Progress::Refused | Progress::Failed) => String::from_utf8_lossy(&task.text).into(),
+        (None, Progress::Refused | Progress::Failed | Progress::Caught) => {
+            String::from_utf8_lossy(&task.text).into()
+        }
         (None, _) => return None,
     })
 }

@@ -115,7 +115,11 @@ impl Definition {
     pub(crate) fn heap_bytes(&self) -> usize {
         let text = |text: &Option<String>| text.as_ref().map_or(0, String::capacity);
         let steps = self.steps.iter().map(|it| {
-            let lists = (it.after.capacity() + it.results.capacity()) * size_of::<usize>();
+            let lists = [&it.after, &it.after_failure, &it.after_timeout, &it.results];
+            let headers = it.headers.iter().map(|(name, value)| name.capacity() + value.capacity());
+            let lists = lists.map(Vec::capacity).iter().sum::<usize>() * size_of::<usize>()
+                + it.headers.capacity() * size_of::<(String, String)>()
+                + headers.sum::<usize>();
             it.name.capacity() + it.work.queue().map_or(0, str::len) + text(&it.task) + lists
         });
         let own = COUNTERS_BYTES + size_of::<Self>() + self.steps.capacity() * size_of::<Step>();

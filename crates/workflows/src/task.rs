@@ -22,12 +22,14 @@ pub enum Progress {
     Refused,
     /// It waits for a delay, a pause or a time of day. This is stored as `Due`.
     Timed,
+    /// It has failed, and the definition provides for that. Since format 13.
+    Caught,
 }
 
 impl Progress {
     /// Returns true if the message may still get a result.
     pub fn is_under_way(self) -> bool {
-        !matches!(self, Self::Done | Self::Failed)
+        !matches!(self, Self::Done | Self::Failed | Self::Caught)
     }
 
     /// Returns true if the message is not in its queue yet.
@@ -166,6 +168,7 @@ impl Task {
             (2, _) => Progress::Sent,
             (3, _) => Progress::Done,
             (4, _) => Progress::Failed,
+            (7, _) => Progress::Caught,
             _ => return Err(UNFIT),
         };
         Ok(Self { progress, text: text.into(), ..task })

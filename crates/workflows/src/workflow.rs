@@ -210,6 +210,8 @@ pub struct Workflow {
     pub record: Option<Rc<[u8]>>,
     /// Whether all hosts can read the [`Origin`] of an instance. Otherwise instances have none.
     pub stores_origins: bool,
+    /// Whether all hosts can store the payload of a step as a blob. Otherwise such a step fails.
+    pub sends_blobs: bool,
     /// Whether the server is short of memory or disk, so that running instances should end first.
     pub lacks_room: bool,
     versions: BTreeMap<u32, Version>,
@@ -398,7 +400,7 @@ impl Workflow {
     /// Returns true if a message would end a first step that other steps follow.
     pub fn is_opened_by(&self, message: &Record<'_>) -> bool {
         self.find_step_of(message).is_some_and(|(_, Definition { steps, .. }, step)| {
-            steps[step].after.is_empty() && steps.iter().any(|it| it.after.contains(&step))
+            steps[step].is_first() && steps.iter().any(|it| it.after.contains(&step))
         })
     }
 

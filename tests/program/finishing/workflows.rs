@@ -252,3 +252,34 @@ fn instances_count_for_a_quota_and_end_although_it_is_used_up() {
         until("the quota has room", || refused(&1_000).is_none());
     }
 }
+
+#[test]
+fn a_join_gets_more_than_a_frame_unless_the_server_allows_less() {
+    let server = Server::start(&["--shards", "2", "--message-bytes-max", "2MiB"]);
+    let client = server.client();
+    let result = [b'x'; 60_000];
+    for (queue, items) in STEPS.into_iter().zip([20, 2, 20, 20]).chain([("too-long", 40)]) {
+        let definition = format!(
+            "[list]\nsignal = true\n[item]\nqueue = 'item'\neach = 'list'\n\
+             [join]\nqueue = '{queue}'\ninput = 'item'\n"
+        );
+        let order = defined(&client, "order", &definition);
+        order.start(queue, b"").expect("started");
+        order.signal(queue, "list", format!("{:?}", vec![0; items]).as_bytes()).expect("given");
+        for _ in 0..items {
+            assert_eq!(finish(&client, &take(&client, "item"), Outcome::Done(&result)), Ok(1));
+        }
+        if queue == "too-long" {
+            let stuck = order.wait(queue, PATIENCE).expect("it ends").stuck.expect("it has failed");
+            assert!(stuck.contains("--message-bytes-max"), "{stuck}");
+            continue;
+        }
+        let join = take(&client, queue);
+        let message = join.message(0).expect("one message");
+        let payload = client.body(&join, &message).expect("read");
+        let results: Vec<String> = serde_json::from_slice(&payload).expect("a list");
+        assert!(results.len() == items && results.iter().all(|it| it.as_bytes() == result));
+        assert_eq!(finish(&client, &join, Outcome::Done(b"all")), Ok(1));
+        assert_eq!(order.wait(queue, PATIENCE).expect("it ends").result.as_deref(), Some("all"));
+    }
+}

@@ -39,6 +39,25 @@ fn a_schedule_is_set_run_paused_and_removed() {
 }
 
 #[test]
+fn the_flags_of_a_schedule_become_attributes_of_its_jobs() {
+    let server = serve();
+    let jobs = tracked(&server, "");
+    let set = "schedule set rare --cron @yearly --queue jobs";
+    let flags = "--task sum --attempts 3 --timeout 2s --on-failure alarm --header a=b --priority 5";
+    command(&server, &format!("{set} {flags}")).well();
+    let listed = document(&server, "schedule ls", 0)[0].take();
+    assert_eq!((&listed["priority"], &listed["headers"]["a"]), (&json!(5), &json!("b")));
+    jobs.run_schedule("rare").expect("it runs");
+    let taken = take(&jobs);
+    let record = taken.message(0).expect("a run").record;
+    assert_eq!((record.traits().priority, record.payload), (5, &br#"{"task":"sum"}"#[..]));
+    let names = ["task", "attempts", "timeout", "on-failure"];
+    let values = names.map(|name| record.header(&format!("ringway-{name}")));
+    assert_eq!(values, ["sum", "3", "2000", "alarm"].map(|it| Some(it.as_bytes())));
+    says(&server, &format!("{set} --header ringway-id=7"), 2, "is reserved");
+}
+
+#[test]
 fn a_run_waits_for_room_and_says_why() {
     let server = serve();
     let jobs = tracked(&server, "--messages-max 1");

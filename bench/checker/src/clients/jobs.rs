@@ -172,5 +172,8 @@ fn set_up() -> [Ask; 2] {
         ..Controls::default()
     };
     let (name, cron, tenant) = ("tick".into(), "* * * * * *".into(), Some("a".into()));
-    [Ask::Configure(controls), Ask::SetSchedule(Rule { name, cron, tenant, ..Rule::default() })]
+    [
+        Ask::Configure(controls),
+        Ask::SetSchedule(Rule { name, cron, tenant, ..Rule::default() }.into()),
+    ]
 }

@@ -13,10 +13,12 @@ use super::take;
 const INSTANCES: u64 = 4;
 /// Queues: that of the workflow, those of its steps, and theirs for dead letters.
 const QUEUES: [&str; 5] = ["runs.flow", "runs-a", "runs-b", "runs-a.dead", "runs-b.dead"];
-/// The second step gets the result of the first one, so the last result names both.
+/// The step `a` makes up for a failure of `try`. The last step gets the result of either one, so
+/// its own result names two steps.
 const DEFINITION: &str = concat!(
-    r#"{"define":"[a]\nqueue = 'runs-a'\nretries = 100000\n"#,
-    r#"[b]\nqueue = 'runs-b'\ninput = 'a'\nretries = 100000\n"}"#
+    r#"{"define":"[try]\nqueue = 'runs-a'\nretries = 0\n"#,
+    r#"[a]\nqueue = 'runs-a'\nafter_failure = 'try'\nretries = 100000\n"#,
+    r#"[b]\nqueue = 'runs-b'\nafter = ['try', 'a']\nretries = 100000\n"}"#
 );
 /// The state of the script.
 #[derive(Default, Debug)]
@@ -110,7 +112,12 @@ impl Workflows {
         }
         let (mut answer, name) = (Vec::new(), record::CORRELATION);
         let header = Attribute::Header { name, value: step.header(name).unwrap_or_default() };
-        let result = [step.payload, if at == 1 { b":a" } else { b":b" }].concat();
+        // The result is wrong unless exactly one of the two earlier steps has a result.
+        let earlier = |name| step.header(name).unwrap_or_default();
+        let result = match at {
+            1 => [step.payload, b":a"].concat(),
+            _ => [earlier("ringway-result-try"), earlier("ringway-result-a"), b":b"].concat(),
+        };
         record::write(&mut answer, &[header], &result);
         let put = Put::new(flow, Records::parse(&answer, 1).expect("a record"));
         turn.send(|name, out| encode_transfer((from, lease), &ranges, &put, name, out));

@@ -14,8 +14,8 @@ use crate::link::hub::Again;
 use crate::requests::milliseconds;
 use crate::requests::waiting::Waiting;
 use crate::{
-    Controls, Job, JobFailure, JobState, NewMessage, PlacedJob, Schedule, ScheduleRefusal,
-    ScheduleRule, ScheduleRun, Watched,
+    Controls, FullSchedule, Job, JobFailure, JobState, NewMessage, PlacedJob, Schedule,
+    ScheduleAttributes, ScheduleRefusal, ScheduleRule, ScheduleRun, Watched,
 };
 
 /// Calls a method of the service, and says whether a repeat is harmless.
@@ -121,13 +121,41 @@ impl Client {
 
     /// Creates or replaces a schedule.
     pub async fn set_schedule(&self, queue: &str, rule: &ScheduleRule) -> Result<Schedule, Error> {
+        Ok(self.set_schedule_with(queue, rule, &ScheduleAttributes::default()).await?.schedule)
+    }
+
+    /// Like [`Client::set_schedule`], with a priority and headers for its messages.
+    pub async fn set_schedule_with(
+        &self,
+        queue: &str,
+        rule: &ScheduleRule,
+        attributes: &ScheduleAttributes,
+    ) -> Result<FullSchedule, Error> {
         let unclear = |_| invalid(Code::InvalidOption, "a payload is either a text or base64");
         let payload = payload(rule.payload.as_deref(), rule.payload_base64.as_deref());
         let payload = Some(payload.map_err(unclear)?.into());
         let ScheduleRule { name, cron, zone, tenant, overlap, skip_missed, .. } = rule.clone();
-        let rule = proto::ScheduleRule { name, cron, zone, payload, tenant, overlap, skip_missed };
+        let priority = attributes.priority.map(u32::from);
+        let headers = attributes.headers.clone().into_iter().collect();
+        let rule = proto::ScheduleRule {
+            name,
+            cron,
+            zone,
+            payload,
+            tenant,
+            overlap,
+            skip_missed,
+            priority,
+            headers,
+        };
         let request = proto::SetScheduleRequest { queue: queue.into(), rule: Some(rule) };
-        call!(self.set_schedule(request), Harmless).map(schedule)
+        let set = call!(self.set_schedule(request), Harmless).map(full_schedule)?;
+        // An earlier server ignores fields that it does not know.
+        if set.attributes != *attributes {
+            let sentence = "the server has set the schedule without its attributes: upgrade it";
+            return Err(invalid(Code::Unsupported, sentence));
+        }
+        Ok(set)
     }
 
     /// Deletes a schedule, and returns it as it was.
@@ -152,20 +180,27 @@ impl Client {
 
     /// Lists the schedules of a queue in the order of their names.
     pub async fn schedules(&self, queue: &str) -> Result<Vec<Schedule>, Error> {
-        self.list_schedules(queue, "").await
+        Ok(self.full_schedules(queue, "").await?.into_iter().map(|it| it.schedule).collect())
     }
 
     /// Lists the schedules of all queues that the user may see, or only those with one name.
     pub async fn all_schedules(&self, name: Option<&str>) -> Result<Vec<Schedule>, Error> {
-        self.list_schedules("", name.unwrap_or_default()).await
+        let found = self.full_schedules("", name.unwrap_or_default()).await?;
+        Ok(found.into_iter().map(|it| it.schedule).collect())
     }
 
-    async fn list_schedules(&self, queue: &str, name: &str) -> Result<Vec<Schedule>, Error> {
+    /// Lists schedules with the attributes of their messages. An empty text stands for all queues,
+    /// or for all names.
+    pub async fn full_schedules(
+        &self,
+        queue: &str,
+        name: &str,
+    ) -> Result<Vec<FullSchedule>, Error> {
         let (queue, name, mut found) = (queue.into(), name.into(), Vec::new());
         let mut request = proto::ListSchedulesRequest { queue, name, cursor: String::new() };
         loop {
             let page = call!(self.list_schedules(request.clone()), Harmless)?;
-            found.extend(page.schedules.into_iter().map(schedule));
+            found.extend(page.schedules.into_iter().map(full_schedule));
             if page.next_cursor.is_empty() {
                 found.sort_by(|a, b| (&a.rule.name, &a.queue).cmp(&(&b.rule.name, &b.queue)));
                 return Ok(found);
@@ -224,9 +259,18 @@ fn job(job: proto::Job) -> Result<Job, Error> {
     })
 }
 
+fn full_schedule(found: proto::Schedule) -> FullSchedule {
+    let mut attributes = ScheduleAttributes::default();
+    if let Some(rule) = &found.rule {
+        attributes.priority = rule.priority.and_then(|priority| priority.try_into().ok());
+        attributes.headers.extend(rule.headers.clone());
+    }
+    FullSchedule::new(schedule(found), attributes)
+}
+
 fn schedule(schedule: proto::Schedule) -> Schedule {
     let proto::Schedule { queue, rule, paused, next_ms, last, refused } = schedule;
-    let proto::ScheduleRule { name, cron, zone, payload, tenant, overlap, skip_missed } =
+    let proto::ScheduleRule { name, cron, zone, payload, tenant, overlap, skip_missed, .. } =
         rule.unwrap_or_default();
     let (payload, payload_base64) = payload.as_deref().map(fields).unwrap_or_default();
     let rule =

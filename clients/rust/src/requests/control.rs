@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringway_jobs::operations::Operation;
 use ringway_jobs::usage::{Start, Usage};
 use ringway_jobs::words::{
-    Ask, FIRST_PARTITION, List, Page, Summary, Wait, WaitWatch, from_json, to_json,
+    Ask, FIRST_PARTITION, FullRule, List, Page, Summary, Wait, WaitWatch, from_json, to_json,
 };
 use ringway_protocol::frame::Kind;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
@@ -22,8 +22,8 @@ use crate::link::{Deadline, Link};
 use crate::wire::mux::Call;
 use crate::wire::outbox::Outbox;
 use crate::{
-    Controls, Job, JobList, JobPage, LabelledJob, NewMessage, PlacedJob, Schedule, ScheduleRule,
-    Watched,
+    Controls, FullSchedule, Job, JobList, JobPage, LabelledJob, NewMessage, PlacedJob, Schedule,
+    ScheduleAttributes, ScheduleRule, Watched,
 };
 
 /// The longest sleep before a wait learns that it has found its job.
@@ -139,7 +139,18 @@ client_methods! {
 
     /// Creates or replaces a schedule. In the queue `NAME.flow` it starts the workflow `NAME`.
     fn set_schedule(&self, queue: QueueId, rule: &ScheduleRule) -> Result<Schedule, Error> {
-        self.control(queue, Ask::SetSchedule(rule.clone())).await
+        self.control(queue, Ask::SetSchedule(rule.clone().into())).await
+    }
+
+    /// Like [`Client::set_schedule`], with a priority and headers for its messages.
+    fn set_schedule_with(
+        &self,
+        queue: QueueId,
+        rule: &ScheduleRule,
+        attributes: &ScheduleAttributes,
+    ) -> Result<FullSchedule, Error> {
+        let rule = FullRule { rule: rule.clone(), attributes: attributes.clone() };
+        self.control(queue, Ask::SetSchedule(rule)).await
     }
 
     /// Deletes a schedule, and returns it as it was.
@@ -164,13 +175,23 @@ client_methods! {
 
     /// Lists the schedules of a queue in the order of their names.
     fn schedules(&self, queue: QueueId) -> Result<Vec<Schedule>, Error> {
-        self.list_schedules(Some(queue), None).await
+        self.list_schedules(Some(queue), None).await.map(without_attributes)
     }
 
     /// Lists the schedules of all queues that the user may see, or only those with one name, in the
     /// order of their names and queues.
     fn all_schedules(&self, name: Option<&str>) -> Result<Vec<Schedule>, Error> {
-        self.list_schedules(None, name).await
+        self.list_schedules(None, name).await.map(without_attributes)
+    }
+
+    /// Lists schedules with the attributes of their messages: those of one queue or of all, and
+    /// with one name or any.
+    fn full_schedules(
+        &self,
+        queue: Option<QueueId>,
+        name: Option<&str>,
+    ) -> Result<Vec<FullSchedule>, Error> {
+        self.list_schedules(queue, name).await
     }
 
     /// Returns what uses the server's memory and disk. Needs the permission to operate.
@@ -188,12 +209,16 @@ client_methods! {
     }
 }
 
+fn without_attributes(schedules: Vec<FullSchedule>) -> Vec<Schedule> {
+    schedules.into_iter().map(|it| it.schedule).collect()
+}
+
 impl<L: Link> Hub<L> {
     async fn list_schedules(
         &self,
         queue: Option<QueueId>,
         name: Option<&str>,
-    ) -> Result<Vec<Schedule>, Error> {
+    ) -> Result<Vec<FullSchedule>, Error> {
         let (mut found, mut partition, mut after) = (Vec::new(), FIRST_PARTITION, None);
         loop {
             let list = List { name: name.map(Into::into), after: after.clone() };

@@ -8,7 +8,8 @@ use crate::response::Body;
 use bytes::Bytes;
 use http::Response;
 use ringway_jobs::words::{
-    Ask, Controls, Failure, JobList, LabelledJob, Refusal, Rule, Run, Schedule, State, Watched,
+    Ask, Attributes, Controls, Failure, FullRule, FullSchedule, JobList, LabelledJob, Refusal,
+    Rule, Run, Schedule, State, Watched,
 };
 use ringway_proto::{self as proto, JobState};
 use ringway_workflows::words::{fields, payload};
@@ -125,19 +126,33 @@ fn controls_of(controls: Controls) -> proto::Controls {
     proto::convert_controls!(controls => proto::Controls)
 }
 
-fn read_rule(rule: proto::ScheduleRule) -> Rule {
-    let proto::ScheduleRule { name, cron, zone, payload, tenant, overlap, skip_missed } = rule;
+fn read_rule(rule: proto::ScheduleRule) -> FullRule {
+    let proto::ScheduleRule { name, cron, zone, payload, tenant, overlap, skip_missed, .. } = rule;
     let (payload, payload_base64) = payload.as_deref().map(fields).unwrap_or_default();
-    Rule { name, cron, zone, payload, payload_base64, tenant, overlap, skip_missed }
+    let mut attributes = Attributes::default();
+    // One that is out of range is refused by the shard.
+    attributes.priority = rule.priority.map(|it| it.try_into().unwrap_or(u8::MAX));
+    attributes.headers.extend(rule.headers);
+    let rule = Rule { name, cron, zone, payload, payload_base64, tenant, overlap, skip_missed };
+    FullRule { rule, attributes }
 }
 
-fn schedule_of(schedule: Schedule) -> proto::Schedule {
+fn schedule_of(FullSchedule { schedule, attributes, .. }: FullSchedule) -> proto::Schedule {
     let Schedule { queue, rule, paused, next_ms, last, refused } = schedule;
     let Rule { name, cron, zone, payload, payload_base64, tenant, overlap, skip_missed } = rule;
-    let payload = bytes_of(payload, payload_base64);
     proto::Schedule {
         queue,
-        rule: Some(proto::ScheduleRule { name, cron, zone, payload, tenant, overlap, skip_missed }),
+        rule: Some(proto::ScheduleRule {
+            name,
+            cron,
+            zone,
+            payload: bytes_of(payload, payload_base64),
+            tenant,
+            overlap,
+            skip_missed,
+            priority: attributes.priority.map(u32::from),
+            headers: attributes.headers.into_iter().collect(),
+        }),
         paused,
         next_ms,
         last: last.map(|Run { at_ms, id }| proto::ScheduleRun { at_ms, id }),

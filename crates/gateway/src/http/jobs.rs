@@ -13,7 +13,8 @@ use ::http::{Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use ringway_jobs::definition::QueueOption;
 use ringway_jobs::words::{
-    Ask, Controls, JobList, LabelledJob, Rule, State, Watched, from_json, to_json,
+    Ask, Attributes, Controls, FullRule, JobList, LabelledJob, Rule, State, Watched, from_json,
+    to_json,
 };
 use ringway_workflows::words::fields;
 use serde::Serialize;
@@ -194,9 +195,20 @@ fn read_controls(text: &str) -> Result<Controls, Problem> {
 }
 
 /// Reads the definition of a schedule. It may repeat the name, as the rule in a reply does.
-fn read_rule(name: String, text: &str) -> Result<Rule, Problem> {
-    let known =
-        ["cron", "zone", "payload", "payload_base64", "tenant", "overlap", "skip_missed", "name"];
+fn read_rule(name: String, text: &str) -> Result<FullRule, Problem> {
+    let known = [
+        "cron",
+        "zone",
+        "payload",
+        "payload_base64",
+        "tenant",
+        "overlap",
+        "skip_missed",
+        "priority",
+        "headers",
+        "name",
+    ];
+    let mut attributes = Attributes::default();
     let (mut rule, mut payload) = (Rule { name, ..Rule::default() }, None);
     let object = Object::of(text, r#"{"cron": "0 3 * * *"}"#)?;
     let read = object.each(&known, |name, field| {
@@ -207,6 +219,12 @@ fn read_rule(name: String, text: &str) -> Result<Rule, Problem> {
             "tenant" => rule.tenant = Some(field.text()?.into()),
             "overlap" => rule.overlap = field.flag()?,
             "skip_missed" => rule.skip_missed = field.flag()?,
+            "priority" => attributes.priority = Some(field.number()?),
+            "headers" => {
+                for header in field.object()?.fields().iter().filter(|it| it.json() != "null") {
+                    attributes.headers.insert(header.name().into(), header.text()?.into());
+                }
+            }
             _ if field.text()? == rule.name => {}
             _ => return Err(field.unfit("the name that the query has")),
         }
@@ -217,5 +235,5 @@ fn read_rule(name: String, text: &str) -> Result<Rule, Problem> {
         return Err(object.missing(r#"the times: write "cron": "0 3 * * *""#).within(text));
     }
     (rule.payload, rule.payload_base64) = payload.as_deref().map(fields).unwrap_or_default();
-    Ok(rule)
+    Ok(FullRule { rule, attributes })
 }

@@ -159,7 +159,7 @@ async fn definition(queues: &Queues, name: &str) -> Result<Response<Body>, Probl
     let steps = Definition::parse(&definition).map(|it| it.steps).unwrap_or_default();
     let nodes = Vec::from_iter(steps.iter().map(|step| Node {
         name: &step.name,
-        after: step.after.iter().map(|at| &*steps[*at].name).collect(),
+        after: step.predecessors().map(|at| &*steps[at].name).collect(),
         signal: step.is_signal(),
     }));
     Ok(json::object!(StatusCode::OK, version: version, definition: &definition, steps: nodes))

@@ -2,8 +2,8 @@
 
 use super::{Message, Queues, Refused, without_runs};
 use ringway_jobs::words::{
-    Ask, Controls, FIRST_PARTITION, History, JobList, JobPage, LabelledJob, List, MINUTE_MS, Next,
-    Page, Schedule, Wait, from_json, to_json,
+    Ask, Controls, FIRST_PARTITION, FullSchedule, History, JobList, JobPage, LabelledJob, List,
+    MINUTE_MS, Next, Page, Wait, from_json, to_json,
 };
 use ringway_proto::PlacedJob;
 use ringway_protocol::record::{ID, check_label};
@@ -94,7 +94,7 @@ impl Queues {
         &self,
         (queue, name): (&str, &str),
         cursor: &str,
-    ) -> Result<(Vec<Schedule>, Option<String>), Refused> {
+    ) -> Result<(Vec<FullSchedule>, Option<String>), Refused> {
         let mut next = (!cursor.is_empty()).then(|| read_cursor(cursor)).transpose()?;
         let (mut found, mut bytes) = (Vec::new(), 0);
         for _ in 0..LOOKS_MAX {

@@ -5,14 +5,16 @@
 
 use std::ops::Bound;
 
-use ringway_jobs::words::{List, Next, Page, Rule, Run, Schedule, to_json};
+use ringway_jobs::words::{
+    Attributes, FullRule, FullSchedule, List, Next, Page, Rule, Run, to_json,
+};
 use ringway_jobs::{Recurrence, time_name};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
-use ringway_protocol::record::{ID, TENANT};
+use ringway_protocol::record::{ID, TASK, TENANT};
 use ringway_protocol::request::Put;
 use ringway_protocol::{Attribute, Code, QueueId, Records, Rejection, record};
 use ringway_workflows::words::payload;
-use ringway_workflows::{Refused, SUFFIX};
+use ringway_workflows::{Refused, SUFFIX, check_headers, task_of_call};
 
 use crate::clock::Now;
 use crate::limits::SCHEDULES_PER_QUEUE_MAX;
@@ -75,21 +77,41 @@ fn corrected(rule: &Rule, planned_ms: u64, now: Now) -> u64 {
 }
 
 /// Returns the record of a run.
-fn record_of(rule: &Rule, id: &str, queue: &Queue) -> Result<Vec<u8>, Refused> {
+fn record_of(rule: &FullRule, id: &str, queue: &Queue) -> Result<Vec<u8>, Refused> {
     let payload =
         payload(rule.payload.as_deref(), rule.payload_base64.as_deref()).map_err(invalid)?;
     let tenant = rule.tenant.as_deref().map(str::as_bytes);
     tenant.map(record::check_label).transpose()?;
     let is_workflow = queue.name.as_str().ends_with(SUFFIX);
+    let Attributes { priority, headers, .. } = &rule.attributes;
+    let has_task = headers.contains_key(TASK);
+    let called = if has_task || is_workflow { None } else { task_of_call(&payload) };
+    // A client may give its tasks a priority by default, as Django does. They would starve a run
+    // that has none.
+    let usual = || (has_task || called.is_some()).then(|| queue.logs.most_used_priority());
     let attributes = [
         Some(Attribute::Header { name: ID, value: id.as_bytes() }),
         tenant.map(|value| Attribute::Header { name: TENANT, value }),
         // An earlier version, which may lead the cluster later, takes the id from the key.
         is_workflow.then_some(Attribute::Key(id.as_bytes())),
+        called.as_ref().map(|task| Attribute::Header { name: TASK, value: task.as_bytes() }),
+        priority.or_else(usual).filter(|it| *it > 0).map(Attribute::Priority),
     ];
+    let headers = headers.iter().map(|(name, it)| Attribute::Header { name, value: it.as_bytes() });
+    let attributes = Vec::from_iter(attributes.into_iter().flatten().chain(headers));
     let mut bytes = Vec::new();
-    record::write(&mut bytes, &Vec::from_iter(attributes.into_iter().flatten()), &payload);
+    record::write(&mut bytes, &attributes, &payload);
     Ok(bytes)
+}
+
+fn check_attributes(attributes: &Attributes, queue: &Queue) -> Result<(), Refused> {
+    if attributes.priority.is_some_and(|priority| priority > 7) {
+        return Err(invalid("a priority is 0 to 7"));
+    }
+    if !attributes.headers.is_empty() && queue.name.as_str().ends_with(SUFFIX) {
+        return Err(invalid("an instance has no headers: give them to the steps of its workflow"));
+    }
+    check_headers(&attributes.headers).map_err(invalid)
 }
 
 impl Store {
@@ -98,9 +120,9 @@ impl Store {
     pub fn set_schedule(
         &mut self,
         id: QueueId,
-        (rule, owner): (&Rule, Option<&str>),
+        (rule, owner): (&FullRule, Option<&str>),
         now: Now,
-    ) -> Result<Schedule, Refused> {
+    ) -> Result<FullSchedule, Refused> {
         let (queue, slot, name) = (self.catalog.get_mut(id)?, id.slot() as u32, &*rule.name);
         let is_allowed = |it: char| it.is_alphanumeric() || "._-".contains(it);
         if name.len() > NAME_BYTES_MAX
@@ -113,6 +135,7 @@ impl Store {
             ));
         }
         let next = next_ms(rule, now.wall_ms)?;
+        check_attributes(&rule.attributes, queue)?;
         Records::parse(&record_of(rule, name, queue)?, 1)?;
         let old = queue.control.as_ref().and_then(|it| it.schedules.all.get(name));
         let old_bytes = old.map_or(0, |old| counted_bytes(&old.rule));
@@ -152,7 +175,7 @@ impl Store {
         id: QueueId,
         name: &str,
         now: Now,
-    ) -> Result<Schedule, Refused> {
+    ) -> Result<FullSchedule, Refused> {
         let shown = self.with_schedule(id, name, now, |_, _| Ok(()))?;
         let change = Change::Scheduled { queue: id.slot() as u32, name, rule: "" };
         self.catalog.get_mut(id)?.control().schedules.change(change, &mut self.segments.changes);
@@ -167,7 +190,7 @@ impl Store {
         name: &str,
         pauses: bool,
         now: Now,
-    ) -> Result<Schedule, Refused> {
+    ) -> Result<FullSchedule, Refused> {
         self.with_schedule(id, name, now, |_, entry| {
             entry.next_ms = if pauses {
                 None
@@ -185,7 +208,7 @@ impl Store {
         name: &str,
         may_run: MayRun<'_>,
         now: Now,
-    ) -> Result<Schedule, Refused> {
+    ) -> Result<FullSchedule, Refused> {
         // Regular times are whole seconds, so an odd millisecond gives another id.
         self.with_schedule(id, name, now, |store, entry| {
             entry.manual_ms = (entry.manual_ms + 1).max(now.wall_ms) | 1;
@@ -343,7 +366,7 @@ impl Store {
         name: &str,
         now: Now,
         act: impl FnOnce(&mut Self, &mut Entry) -> Result<(), Refused>,
-    ) -> Result<Schedule, Refused> {
+    ) -> Result<FullSchedule, Refused> {
         let (control, slot) = (self.catalog.get_mut(id)?.control.as_mut(), id.slot() as u32);
         let mut entry = control.and_then(|it| it.schedules.take(name)).ok_or(NO_SUCH_SCHEDULE)?;
         let (before, outcome, state) = (entry.state(), act(self, &mut entry), entry.state());

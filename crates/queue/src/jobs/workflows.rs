@@ -314,6 +314,13 @@ impl Store {
         });
     }
 
+    /// Tells a workflow that the queue of a step cannot take its message, however long it waits.
+    pub fn reject_step(&mut self, queue: QueueId, ticket: &Ticket, why: &str, now: Now) {
+        self.with_workflow(queue, now, |workflow, changed| {
+            workflow.rejected(ticket, why, clocks(now), changed);
+        });
+    }
+
     /// Notes the answers to the questions of a workflow.
     pub fn note_findings(
         &mut self,

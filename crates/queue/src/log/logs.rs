@@ -138,6 +138,12 @@ impl Logs {
         self.get(priority).map_or(first_of(priority) | self.base, Log::next_sequence)
     }
 
+    /// Returns the priority that has used the most sequences. Of equal ones, that is the lowest.
+    pub fn most_used_priority(&self) -> u8 {
+        let used = |priority: &usize| count_of(self.next_sequence(*priority));
+        self.urgent_first().max_by_key(used).unwrap_or(0) as u8
+    }
+
     /// Returns true if one of these logs may still give a message this sequence.
     pub fn will_reach(&self, sequence: u64) -> bool {
         priority_of(sequence) < LOGS

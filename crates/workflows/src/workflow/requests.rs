@@ -11,9 +11,9 @@ use super::starting::Beginning;
 use super::{Change, Recorder, Refused, Version, Workflow, refused};
 use crate::advance::Now;
 use crate::definition::Definition;
+use crate::given::{TOO_LATE, has_result};
 use crate::instance::{Instance, Origin};
 use crate::show;
-use crate::task::Progress;
 use crate::words::{self, Ask, Counts};
 
 /// Most instances on a page.
@@ -65,26 +65,10 @@ impl Workflow {
                 Ok(json(serde_json::to_vec(&state)))
             }
             Ask::List(list) => Ok(json(serde_json::to_vec(&self.list(name, list)))),
-            Ask::Signal(step) => {
+            Ask::Signal(step) | Ask::Complete(step) => {
                 let result = payload(&step.result, &step.result_base64)?;
-                let at = self.step(&step.id, &step.step)?;
-                let is_signal = self.find(&step.id)?.1.steps[at].is_signal();
-                if !is_signal {
-                    let why = "the step waits for no signal: use 'complete' to set its result";
-                    return Err(refused(Code::InvalidOption, why));
-                }
-                let is_done = self.has_result(&step.id, at, &result)
-                    || self.change(&step.id, now, record, |turn| turn.signal(at, &result))
-                        == Some(true);
-                done(is_done, "the step has another result")
-            }
-            Ask::Complete(step) => {
-                let result = payload(&step.result, &step.result_base64)?;
-                let at = self.step(&step.id, &step.step)?;
-                let is_done = self.has_result(&step.id, at, &result)
-                    || self.change(&step.id, now, record, |turn| turn.complete(at, &result))
-                        == Some(true);
-                done(is_done, "the step has another result, or this one names no step after it")
+                self.give(step, matches!(ask, Ask::Signal(_)), &result, now, record)?;
+                Ok(json(serde_json::to_vec(&words::Done {})))
             }
             Ask::Retry(retry) => {
                 self.find(&retry.id)?;
@@ -127,13 +111,34 @@ impl Workflow {
         Ok(words::Defined { version: *version, definition: last.text.to_string() })
     }
 
-    /// Returns true if a step has this result already, because the request was repeated.
-    fn has_result(&self, id: &str, at: usize, result: &[u8]) -> bool {
-        let Ok((instance, _)) = self.find(id) else { return false };
-        instance.steps.get(at).is_some_and(|step| match &step.tasks[..] {
-            [task] => task.progress == Progress::Done && *task.text == *result,
-            _ => false,
-        })
+    /// Gives a step or an item the result of a client, unless it has that result already.
+    fn give(
+        &mut self,
+        words::Step { id, step, .. }: &words::Step,
+        is_signal: bool,
+        result: &[u8],
+        now: Now,
+        record: Recorder<'_>,
+    ) -> Result<(), Refused> {
+        // No name of a step has a dot.
+        let item = step.split_once('.').and_then(|(name, item)| Some((name, item.parse().ok()?)));
+        let at = self.step(id, item.map_or(step, |it| it.0))?;
+        let ((instance, definition), item) = (self.find(id)?, item.map(|it| it.1));
+        if is_signal && !definition.steps[at].is_signal() {
+            let why = "the step waits for no signal: use 'complete' to set its result";
+            return Err(refused(Code::InvalidOption, why));
+        }
+        if item.is_some() && definition.steps[at].each.is_none() {
+            return Err(refused(Code::InvalidOption, "the step has no items: name only the step"));
+        }
+        if has_result((definition, &instance), (at, item), result) {
+            return Ok(());
+        }
+        let given = self.change(id, now, record, |turn| match is_signal {
+            true => turn.signal(at, result),
+            false => turn.complete((at, item), result),
+        });
+        given.unwrap_or(Err(TOO_LATE.into())).map_err(|why| refused(Code::Conflict, why))
     }
 
     fn list(&self, name: &str, list: &words::List) -> words::Page {

@@ -9,7 +9,7 @@ use super::{Recorder, Workflow};
 use crate::advance::{Now, Turn};
 use crate::definition::Work;
 use crate::instance::{Instance, Part};
-use crate::messages::{Lists, Outgoing, message, payload, wait};
+use crate::messages::{Lists, Outgoing, TOO_LONG, message, payload, wait};
 use crate::task::{Progress, Stored, Task, Withdrawal};
 
 /// Messages that [`Workflow::take_due`] returns at most.
@@ -27,6 +27,8 @@ pub struct Send {
     pub ticket: Ticket,
     /// The message.
     pub record: Vec<u8>,
+    /// Its payload, if that is too long for the record. The caller stores it as a blob.
+    pub blob: Vec<u8>,
 }
 
 /// Identifies an attempt of a task.
@@ -41,11 +43,19 @@ pub struct Ticket {
     attempt: u32,
 }
 
+/// What the server allows and needs when messages are written.
+#[derive(Clone, Copy)]
+struct Terms {
+    lacks_room: bool,
+    sends_blobs: bool,
+}
+
 impl Workflow {
     /// Returns messages that are due. `flow` is the name of the workflow's queue.
     pub fn take_due(&mut self, flow: &str, now: Now, record: Recorder<'_>) -> Vec<Send> {
         let mut sends = std::mem::take(&mut self.rebuffs);
-        let (mut left, lacks_room) = (MESSAGES_PER_CALL_MAX, self.lacks_room);
+        let mut left = MESSAGES_PER_CALL_MAX;
+        let terms = Terms { lacks_room: self.lacks_room, sends_blobs: self.sends_blobs };
         while left > 0 {
             let Some(id) = self.due.first().cloned() else { break };
             self.change(&id, now, record, |turn| {
@@ -55,7 +65,12 @@ impl Workflow {
                 left -= due.len();
                 let mut lists = Lists::default();
                 for place in due {
-                    match turn.send((&id, flow), place, lacks_room, &mut lists) {
+                    match turn.send((&id, flow), place, terms, &mut lists) {
+                        Ok(Some(send)) if !send.blob.is_empty() => {
+                            // A blob takes long to write, so no further instance follows it.
+                            left = 0;
+                            sends.push(send);
+                        }
                         Ok(send) => sends.extend(send),
                         Err(why) => turn.give_up(place, why.as_bytes()),
                     }
@@ -99,6 +114,16 @@ impl Workflow {
         if noted.flatten().is_some() {
             self.refused.entry(ticket.queue.clone()).or_default().insert(ticket.id.clone());
         }
+    }
+
+    /// Fails a step whose message its queue cannot take, however long it waits.
+    pub fn rejected(&mut self, ticket: &Ticket, why: &str, now: Now, record: Recorder<'_>) {
+        self.change(&ticket.id, now, record, |turn| {
+            turn.instance.leaving = turn.instance.leaving.saturating_sub(1);
+            if ticket.find(turn.instance).is_some() {
+                turn.give_up(ticket.place, why.as_bytes());
+            }
+        });
     }
 
     /// Lets an instance try again for each queue that has refused messages.
@@ -145,7 +170,7 @@ impl Turn<'_> {
         &mut self,
         (id, flow): (&Rc<str>, &str),
         place: (usize, usize),
-        lacks_room: bool,
+        terms: Terms,
         lists: &mut Lists,
     ) -> Result<Option<Send>, String> {
         // An earlier task of this call may have let the instance continue.
@@ -166,20 +191,23 @@ impl Turn<'_> {
             self.finish(place, attempt, &result);
             return Ok(None);
         }
-        let Outgoing { queue, record, is_answer } =
-            message(of, (id, flow), place, lacks_room, lists)?;
+        let Outgoing { queue, record, blob, is_answer } =
+            message(of, (id, flow), place, terms.lacks_room, lists)?;
+        if !blob.is_empty() && !terms.sends_blobs {
+            return Err(format!("{TOO_LONG}: upgrade all hosts, and retry it"));
+        }
         self.instance.task(place).progress = Progress::Leaving;
         self.instance.leaving += 1;
         let ticket = Ticket { queue: queue.into(), is_answer, id: id.clone(), place, attempt };
-        Ok(Some(Send { ticket, record }))
+        Ok(Some(Send { ticket, record, blob }))
     }
 }
 
 impl Send {
     /// An answer that belongs to no instance, and is tried once.
-    pub(super) fn without_task(Outgoing { queue, record, is_answer }: Outgoing) -> Self {
+    pub(super) fn without_task(Outgoing { queue, record, blob, is_answer }: Outgoing) -> Self {
         let (queue, id) = (queue.into(), "".into());
-        Self { ticket: Ticket { queue, is_answer, id, place: (0, 0), attempt: 0 }, record }
+        Self { ticket: Ticket { queue, is_answer, id, place: (0, 0), attempt: 0 }, record, blob }
     }
 }
 

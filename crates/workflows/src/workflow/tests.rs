@@ -1,5 +1,7 @@
 //! Workflows from their start to their end, with [`Plane`] as the server.
 
+mod branches;
+mod given;
 mod plane;
 
 use proptest::prelude::*;

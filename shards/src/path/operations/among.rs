@@ -21,6 +21,8 @@
 //!                reply: empty
 //!  by name       | kind u8 | name length u8 | count u32 | name | records ... |
 //!                reply: | queue u64 | first sequence u64 |
+//!  step chunks   | blob u64, or 0 | offset u64 | total u64 | the body of `by name` |
+//!                reply: | queue u64 | blob u64 |
 //!  portion       | queue u64 | a `Portion` in JSON, or nothing to ask for the spans of the queue |
 //!                reply: | lease u64 | base u64 | length u64 | its rest in JSON | records ... |
 //!                       or the spans in JSON
@@ -88,6 +90,8 @@ pub const PART: u8 = 0x73;
 pub const PUT_NOW: u8 = 0x75;
 /// Puts messages that the server has written into a queue that is identified by its name.
 pub const BY_NAME: u8 = 0x79;
+/// Adds the payloads of records to the blob of a step, before [`BY_NAME`] puts the step.
+pub const STEP_CHUNKS: u8 = 0x68;
 /// Asks about the state of a workflow's messages, and withdraws some of them.
 pub const INQUIRE: u8 = 0x7a;
 /// Asks whether a part of a queue would store some messages, and lets it keep a copy until
@@ -347,7 +351,7 @@ pub fn perform(
             answer(out, frame.header, |out| out.push(holds_keys.into()));
         }),
         PORTION => return performer.serve_move(asker, frame, out),
-        BY_NAME => return put_by_name(performer, asker, frame, out),
+        BY_NAME | STEP_CHUNKS => return put_by_name(performer, asker, frame, out),
         PUT_NOW => return performer.put_now(asker, frame, out),
         PREPARE => return performer.prepare(asker, frame, out),
         DECIDE => return performer.decide(asker, frame, out),
@@ -365,7 +369,11 @@ fn put_by_name(
     frame: Frame<'_>,
     out: &mut Outgoing,
 ) -> Performed {
-    match performer.post_encoded(frame.body) {
+    let stored = match frame.header.kind {
+        STEP_CHUNKS => performer.add_step_chunks(frame.body),
+        _ => performer.post_encoded(frame.body),
+    };
+    match stored {
         Ok(stored) => {
             let words = [stored.queue.0, stored.sequence].map(u64::to_le_bytes);
             answer(out, frame.header, |out| out.extend_from_slice(words.as_flattened()));

@@ -1,19 +1,32 @@
 //! Passes postings to the queues of other shards, and the questions of workflows about their steps.
 
-use ringway_protocol::bytes::Reader;
+use ringway_protocol::bytes::{Append, Reader};
+use ringway_protocol::limits::CHUNK_BYTES_MAX;
 use ringway_protocol::request::Finish;
-use ringway_protocol::{Code, Kind, QueueId, Rejection};
-use ringway_workflows::Stored;
+use ringway_protocol::{Attribute, BlobId, Code, Kind, QueueId, Rejection, record};
+use ringway_workflows::{Send, Stored};
 
-use super::among::{BY_NAME, INQUIRE};
+use super::among::{BY_NAME, INQUIRE, STEP_CHUNKS};
 use super::runner::{Begun, Runner};
-use super::{Refusal, ShardReply};
+use super::{Operation, Refusal, ShardReply};
 use crate::origin::Origin;
 use crate::path::perform::{Forward, Performer, Post, encode_inquiry};
+use crate::queue::Posting;
+
+/// The chunks of a step's blob in one request. They fit a frame.
+const CHUNKS_PER_REQUEST: usize = 8;
 
 impl Runner<'_> {
     /// Passes postings and questions on to other shards, and reports the outcomes to their senders.
-    pub fn forward(&mut self, forwards: Vec<Forward>) {
+    pub fn forward(&mut self, mut forwards: Vec<Forward>) {
+        for long in forwards.extract_if(.., |it| matches!(it, Forward::LongStep(..))) {
+            if let Forward::LongStep(flow, send) = long {
+                self.forward_long_step(flow, send);
+            }
+        }
+        if forwards.is_empty() {
+            return;
+        }
         if let Err(why) = self.check_room(false) {
             // Questions are repeated by the next inspection.
             for forward in &forwards {
@@ -41,6 +54,7 @@ impl Runner<'_> {
                             runner
                                 .ask((shard, number), INQUIRE, |out| encode_inquiry(inquiry, out));
                         }
+                        Forward::LongStep(..) => unreachable!("it has an operation of its own"),
                     }
                 }
             });
@@ -51,6 +65,33 @@ impl Runner<'_> {
                 note(runner.performer, forward, &reply);
             };
             operation.replies(hear).await;
+        });
+    }
+
+    /// Puts a step whose payload has to become a blob, and tells its workflow the outcome.
+    fn forward_long_step(&mut self, flow: QueueId, send: Send) {
+        if let Err(why) = self.check_room(false) {
+            let Performer { stores, now, .. } = self.performer;
+            return stores.of(flow).note_step(flow, &send.ticket, Err(why.sentence), *now);
+        }
+        self.spawn((self.no_origin(), Kind::Put), None, move |operation| async move {
+            // As for any other step, its cause has to be safe first.
+            operation.committed().await;
+            let mut blob = BlobId::NONE;
+            let stored = put_long_step(&operation, &send, &mut blob).await;
+            operation.with(|runner| {
+                if blob != BlobId::NONE {
+                    // It stays if the step refers to it.
+                    runner.give_up_blob(blob);
+                }
+                let Performer { stores, now, .. } = runner.performer;
+                let (store, ticket) = (stores.of(flow), &send.ticket);
+                match &stored {
+                    Ok(stored) => store.note_step(flow, ticket, Ok(Some(*stored)), *now),
+                    Err((Code::TooLarge, why)) => store.reject_step(flow, ticket, why, *now),
+                    Err((_, why)) => store.note_step(flow, ticket, Err(why), *now),
+                }
+            });
         });
     }
 
@@ -87,18 +128,54 @@ impl Runner<'_> {
     }
 }
 
+/// Uploads the payload of a step, and then puts its message. Sets `blob` once there is one.
+async fn put_long_step(
+    operation: &Operation,
+    Send { ticket, record, blob: payload }: &Send,
+    blob: &mut BlobId,
+) -> Result<Stored, (Code, String)> {
+    let shard = operation.with(|runner| runner.performer.shard_named(&ticket.queue));
+    let (step, _) = record::first(record).expect("a workflow writes whole records");
+    let new = || Posting { queue: ticket.queue.to_string(), records: Vec::new(), count: 0 };
+    let hear = |_: &mut Runner<'_>, reply: ShardReply<'_>| stored_by(&reply);
+    let (mut offset, length) = (0, payload.len() as u64);
+    for chunks in payload.chunks(CHUNKS_PER_REQUEST * CHUNK_BYTES_MAX) {
+        let (mut posting, priority) = (new(), Attribute::Priority(step.traits().priority));
+        for chunk in chunks.chunks(CHUNK_BYTES_MAX) {
+            record::write(&mut posting.records, &[priority], chunk);
+            posting.count += 1;
+        }
+        let body = |out: &mut Vec<u8>| {
+            out.u64s([blob.0, offset, length]);
+            posting.encode(Post::Step, out);
+        };
+        *blob = BlobId(operation.ask(shard, STEP_CHUNKS, body, hear).await?.sequence);
+        offset += chunks.len() as u64;
+    }
+    let mut posting = Posting { count: 1, ..new() };
+    let attributes = step.attributes().chain([Attribute::Blob { id: *blob, length }]);
+    record::write(&mut posting.records, &Vec::from_iter(attributes), b"");
+    operation.ask(shard, BY_NAME, |out| posting.encode(Post::Step, out), hear).await
+}
+
 /// Passes the reply to a posting or to questions on to their sender.
 fn note(performer: &mut Performer, forward: Forward, reply: &ShardReply<'_>) {
+    match forward {
+        Forward::Inquire(flow, inquiry) => performer.note_findings(flow, inquiry, reply.frame.body),
+        Forward::Post(_, sender) => match stored_by(reply) {
+            Ok(stored) => performer.note_posted(&sender, Ok(stored)),
+            Err((code, why)) => performer.note_posted(&sender, Err((code, &why))),
+        },
+        Forward::LongStep(..) => unreachable!("it has an operation of its own"),
+    }
+}
+
+/// Reads where a posting is stored, or why it is not.
+fn stored_by(reply: &ShardReply<'_>) -> Result<Stored, (Code, String)> {
     let (code, body) = (Code::from_number(reply.frame.header.code), reply.frame.body);
     let mut reader = Reader::new(body);
-    match (forward, code, reader.u64(), reader.u64()) {
-        (Forward::Inquire(flow, inquiry), ..) => performer.note_findings(flow, inquiry, body),
-        (Forward::Post(_, sender), Some(Code::Ok), Ok(queue), Ok(sequence)) => {
-            performer.note_posted(&sender, Ok(Stored { queue: QueueId(queue), sequence }));
-        }
-        (Forward::Post(_, sender), code, ..) => {
-            let why = (code.unwrap_or(Code::Malformed), &*String::from_utf8_lossy(body));
-            performer.note_posted(&sender, Err(why));
-        }
+    match (code, reader.u64(), reader.u64()) {
+        (Some(Code::Ok), Ok(queue), Ok(sequence)) => Ok(Stored { queue: QueueId(queue), sequence }),
+        _ => Err((code.unwrap_or(Code::Malformed), String::from_utf8_lossy(body).into())),
     }
 }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use ringway_jobs::operations::Operation;
 use ringway_jobs::queues::Ask as OfQueue;
-use ringway_jobs::words::{Ask, List, Next, Page, Schedule, from_json, to_json};
+use ringway_jobs::words::{Ask, Attributes, FullSchedule, List, Next, Page, from_json, to_json};
 use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Rejection, Reply};
 use ringway_workflows::Refused;
 
@@ -12,13 +12,18 @@ use super::define::Patching;
 use super::owners::{owner, pay_for_run};
 use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
-use crate::queue::journal::OWNERS_FORMAT;
+use crate::queue::journal::{AGEING_FORMAT, OWNERS_FORMAT};
 use crate::queue::{NOT_SPREAD, Store};
 use crate::storage::archive::Shortage;
 
 pub(super) const OLD_HOSTS: Rejection = Rejection::new(
     Code::Unsupported,
     "job control begins when all members of the cluster run this version: upgrade the other hosts",
+);
+
+pub(super) const NEW_SETTINGS: Rejection = Rejection::new(
+    Code::Unsupported,
+    "some members of the cluster cannot read these settings: upgrade the other hosts",
 );
 
 impl Performer {
@@ -166,6 +171,12 @@ impl Performer {
             {
                 Err(NOT_SPREAD)
             }
+            Ask::SetSchedule(rule)
+                if rule.attributes != Attributes::default()
+                    && !self.stores.journal().allows(AGEING_FORMAT) =>
+            {
+                Err(NEW_SETTINGS)
+            }
             Ask::SetSchedule(_) => {
                 self.gate.check(
                     user,
@@ -201,10 +212,12 @@ impl Performer {
         Ok(page)
     }
 
-    fn hide_payload(&self, user: UserId, schedule: &mut Schedule) {
+    fn hide_payload(&self, user: UserId, shown: &mut FullSchedule) {
+        let FullSchedule { schedule, attributes, .. } = shown;
         let may = |permission| self.gate.may(user, permission, &schedule.queue);
         if !may(Permission::Take) && !may(Permission::Administer) {
             (schedule.rule.payload, schedule.rule.payload_base64) = (None, None);
+            attributes.headers.clear();
         }
     }
 

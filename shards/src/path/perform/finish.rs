@@ -6,9 +6,9 @@
 
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::reply::{self, Settlement};
-use ringway_protocol::request::{Finish, Outcome, Put, Range, Ranges, Settle};
-use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Records, Rejection};
-use ringway_workflows::{Inquiry, Stored, Ticket};
+use ringway_protocol::request::{Finish, Outcome, Put, Range, Ranges, Settle, Upload};
+use ringway_protocol::{BlobId, Code, Kind, LeaseId, Permission, QueueId, Records, Rejection};
+use ringway_workflows::{Inquiry, Send, Stored, Ticket};
 
 use super::administer::report_options;
 use super::{Asker, Performed, Performer};
@@ -286,25 +286,39 @@ impl Performer {
 
     /// Puts a posting that another shard has [encoded](Posting::encode).
     pub fn post_encoded(&mut self, body: &[u8]) -> Result<Stored, Rejection> {
-        let mut reader = Reader::new(body);
-        let post = [Post::Step, Post::Answer, Post::Report, Post::Replayed]
-            .get(usize::from(reader.u8()?))
-            .copied();
-        let post = post.ok_or(Rejection::malformed("a shard sends an unknown kind of posting"))?;
-        let (length, count) = (reader.u8()?, reader.u32()?);
-        let name = text(reader.bytes(length.into())?)?;
-        self.post(name, Records::parse(reader.rest(), count)?, post)
+        let (name, records, post) = read_posting(body)?;
+        self.post(name, records, post)
     }
 
-    fn post(&mut self, name: &str, records: Records<'_>, post: Post) -> Result<Stored, Rejection> {
-        let queue = match (self.stores.open(name), post) {
+    /// Adds chunks to the blob of a step, on the terms of the step itself. Returns the id of the
+    /// blob in place of a sequence.
+    pub fn add_step_chunks(&mut self, body: &[u8]) -> Result<Stored, Rejection> {
+        let mut reader = Reader::new(body);
+        let (mut blob, mut offset, total) = (BlobId(reader.u64()?), reader.u64()?, reader.u64()?);
+        let (name, records, post) = read_posting(reader.rest())?;
+        let queue = self.open_for(name, post)?;
+        self.admit_steps(&Put::new(queue, records))?;
+        for record in records.iter() {
+            let chunk = Upload { queue, blob, offset, total, bytes: record.payload };
+            (blob, offset) = self.stores.of(queue).upload(&chunk, self.now)?;
+        }
+        Ok(Stored { queue, sequence: blob.0 })
+    }
+
+    /// Opens the queue of a posting, or creates it.
+    fn open_for(&mut self, name: &str, post: Post) -> Result<QueueId, Rejection> {
+        Ok(match (self.stores.open(name), post) {
             // Also while room is short, since only its steps let an instance end.
             (Err(_), Post::Step) => {
                 self.declare_part(self.stores.partitions().named(name), name, None, 0)?.0
             }
             (Err(_), Post::Report) => self.declare(name, Some(report_options()))?.0,
             (found, _) => found?,
-        };
+        })
+    }
+
+    fn post(&mut self, name: &str, records: Records<'_>, post: Post) -> Result<Stored, Rejection> {
+        let queue = self.open_for(name, post)?;
         let sequence = match post {
             Post::Answer => self.put_answer(&Put::new(queue, records))?,
             Post::Report => self.enqueue(UserId::PROCESS, queue, records)?,
@@ -323,13 +337,18 @@ impl Performer {
         Ok(Stored { queue, sequence })
     }
 
-    fn put_steps(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
+    fn admit_steps(&self, put: &Put<'_>) -> Result<(), Rejection> {
         if (self.draining || !self.has_room_for_steps(put))
             && let Err(why) = self.may_add_to(put.queue)
             && (why.code != Code::ResourceExhausted || !self.claim_disk_for_steps(put))
         {
             return Err(why);
         }
+        Ok(())
+    }
+
+    fn put_steps(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
+        self.admit_steps(put)?;
         self.stores.of(put.queue).put_steps(put, self.now, &mut self.stored)?;
         self.note_put(put);
         Ok(self.stored.first_sequence())
@@ -347,6 +366,18 @@ impl Performer {
         self.note_put(put);
         Ok(self.stored.first_sequence())
     }
+}
+
+/// Reads an [encoded](Posting::encode) posting: the name of its queue, its records and its kind.
+fn read_posting(body: &[u8]) -> Result<(&str, Records<'_>, Post), Rejection> {
+    let mut reader = Reader::new(body);
+    let post = [Post::Step, Post::Answer, Post::Report, Post::Replayed]
+        .get(usize::from(reader.u8()?))
+        .copied();
+    let post = post.ok_or(Rejection::malformed("a shard sends an unknown kind of posting"))?;
+    let (length, count) = (reader.u8()?, reader.u32()?);
+    let name = text(reader.bytes(length.into())?)?;
+    Ok((name, Records::parse(reader.rest(), count)?, post))
 }
 
 /// The sender of a posting, which waits until the posting is stored.
@@ -373,6 +404,8 @@ pub enum Forward {
     Post(Posting, Sender),
     /// Questions that the other shard must answer for the workflow of this queue.
     Inquire(QueueId, Inquiry),
+    /// A step of the workflow of this queue whose payload has to become a blob, on any shard.
+    LongStep(QueueId, Send),
 }
 
 impl Sender {

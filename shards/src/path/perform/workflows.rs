@@ -7,11 +7,11 @@ use ringway_protocol::{Code, Kind, Permission, QueueId, Records, Rejection, Repl
 use ringway_workflows::words::{Ask, Cancel, Retry, Step};
 use ringway_workflows::{Definition, Inquiry, Refused, Send, Stored, Trouble};
 
-use super::control::OLD_HOSTS;
+use super::control::{NEW_SETTINGS, OLD_HOSTS};
 use super::finish::{Forward, Sender};
 use super::{Asker, Performed, Performer};
 use crate::origin::{Origin, UserId};
-use crate::queue::journal::OWNERS_FORMAT;
+use crate::queue::journal::{AGEING_FORMAT, OWNERS_FORMAT};
 use crate::queue::{Answer, Asked, Posting, StepQuestion};
 use crate::storage::archive::Shortage;
 use crate::world::Outgoing;
@@ -133,6 +133,11 @@ impl Performer {
                 if !knows_origins && definition.as_ref().is_ok_and(Definition::has_new_settings) {
                     return Err(OLD_HOSTS);
                 }
+                if definition.as_ref().is_ok_and(|it| it.needs_format_13)
+                    && !self.stores.journal().allows(AGEING_FORMAT)
+                {
+                    return Err(NEW_SETTINGS);
+                }
                 let mut queues = definition.iter().flat_map(Definition::queues);
                 queues.try_for_each(|to| self.gate.check(user, Some(Permission::Put), to))
             }
@@ -192,7 +197,12 @@ impl Performer {
     pub fn send_steps(&mut self, flow: QueueId) {
         let (withdrawals, sends) = self.stores.of(flow).due_steps(flow, self.now);
         withdrawals.into_iter().for_each(|inquiry| self.inquire(flow, inquiry));
-        for Send { ticket, record } in sends {
+        for send in sends {
+            if !send.blob.is_empty() {
+                self.forwards.push(Forward::LongStep(flow, send));
+                continue;
+            }
+            let Send { ticket, record, .. } = send;
             let posting = Posting { queue: ticket.queue.to_string(), records: record, count: 1 };
             self.send(posting, Sender::Workflow(flow, ticket));
         }

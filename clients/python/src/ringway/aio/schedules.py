@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from ringway.core import arguments
-from ringway.core.arguments import Label, Text
+from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.control import Schedule, read_schedule
 from ringway.core.deadline import Timeout
 from ringway.core.flows import encoded
+from ringway.errors import InvalidArgument
 
 
 class Scheduled:
@@ -29,13 +31,31 @@ class Scheduled:
         tenant: Label | None = None,
         overlap: bool = False,
         skip_missed: bool = False,
+        priority: int | None = None,
+        task: str | None = None,
+        attempts: int | None = None,
+        time_limit: Seconds | str | None = None,
+        on_failure: str | None = None,
+        headers: Mapping[str, str] | None = None,
     ) -> Schedule:
         """Creates or replaces a schedule, which puts the payload or starts the workflow with it.
 
         ``cron`` holds in ``zone``, or in UTC. Without ``overlap``, a run is left out while its
         predecessor is unfinished. Missed times have one run, or none with ``skip_missed``.
+
+        ``task`` is needed only if the payload does not name it. Without a ``priority``, a task
+        gets the one that is most used in its queue. ``time_limit`` holds for each of the
+        ``attempts``, and the task ``on_failure`` is called if the last one fails.
         """
-        rule = {
+        named = {
+            "ringway-task": task,
+            "ringway-attempts": _digits(attempts, arguments.whole, "attempts"),
+            "ringway-timeout": _digits(time_limit, arguments.milliseconds, "time_limit"),
+            "ringway-on-failure": on_failure,
+        }
+        given = arguments.pairs(headers, "headers")
+        given += arguments.pairs({k: v for k, v in named.items() if v is not None}, "headers")
+        rule: dict[str, object] = {
             "name": arguments.name(name),
             "cron": arguments.name(cron, "cron"),
             "zone": None if zone is None else arguments.name(zone, "zone"),
@@ -44,6 +64,11 @@ class Scheduled:
             "skip_missed": arguments.switch(skip_missed, "skip_missed"),
             **encoded("payload", payload),
         }
+        # Earlier servers refuse these fields, also if they are empty.
+        if priority is not None:
+            rule["priority"] = arguments.whole(priority, "priority", 7)
+        if given:
+            rule["headers"] = {key: _text(key, value) for key, value in given}
         return read_schedule(await self.control("set_schedule", rule))
 
     async def schedules(self) -> list[Schedule]:
@@ -71,3 +96,14 @@ class Scheduled:
     async def run_schedule(self, name: str) -> Schedule:
         """Runs a schedule now, in addition to its times. ``last_id`` names the new job."""
         return read_schedule(await self.control("run_schedule", arguments.name(name)))
+
+
+def _digits(value: object, read: Callable[[object, str], int], name: str) -> str | None:
+    return None if value is None else str(read(value, name))
+
+
+def _text(name: str, value: bytes) -> str:
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        raise InvalidArgument(f"headers[{name!r}] is not UTF-8: a schedule has texts") from None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import inf
 from typing import Any, Literal
 
@@ -118,6 +118,9 @@ class Schedule:
     refused: float | None
     """When a run was last refused or left out."""
     refused_reason: str | None
+    priority: int | None = None
+    headers: dict[str, str] = field(default_factory=dict, hash=False)
+    """Those of its messages, such as ``ringway-attempts``. Empty if the payload is hidden."""
 
 
 def read_controls(fields: dict[str, Any]) -> Controls:
@@ -174,6 +177,8 @@ def read_schedule(fields: dict[str, Any]) -> Schedule:
         last.get("id"),
         _seconds(refused, "at_ms"),
         refused.get("reason"),
+        fields.get("priority"),
+        fields.get("headers", {}),
     )
 
 

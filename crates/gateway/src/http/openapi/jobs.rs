@@ -100,8 +100,8 @@ pub fn components(components: ComponentsBuilder) -> ComponentsBuilder {
         .parameter("schedule", parameter("name", ParameterIn::Query, name))
         .schema("Job", job())
         .schema("Controls", controls)
-        .schema("Rule", rule())
-        .schema("Schedule", schedule())
+        .schema("Rule", with_attributes(rule()))
+        .schema("Schedule", with_attributes(schedule()))
         .schema("Schedules", page)
 }
 
@@ -134,6 +134,15 @@ fn job() -> ObjectBuilder {
         .property("group", text().about("The group that has this state, if there are several."))
         .property("replaced", boolean().about("Whether it is dead, and was cancelled or put anew."))
         .property("other_letters", unsigned().about("More dead letters with this id, up to 100."))
+}
+
+/// A request has these fields in its rule, and a response beside it.
+fn with_attributes(object: ObjectBuilder) -> ObjectBuilder {
+    let priority = "Without one, a task has the priority that is most used in its queue.";
+    let headers = "Such as ringway-task, ringway-attempts, ringway-timeout and ringway-on-failure.";
+    object
+        .property("priority", range(0, 7).about(priority))
+        .property("headers", map(text()).about(headers))
 }
 
 fn rule() -> ObjectBuilder {

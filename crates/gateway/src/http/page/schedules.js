@@ -55,7 +55,7 @@ async function showSchedule({ queue, schedule: name }) {
     return found;
   }, leaveOnly(queue));
   if (!schedule) return;
-  const { rule, paused, next_ms, last, refused } = schedule;
+  const { rule, paused, next_ms, last, refused, priority, headers = {} } = schedule;
   const act = (words, ...what) =>
     acting(() => request(...what).finally(() => (schedules = null)), () => words);
   showActions(
@@ -81,6 +81,8 @@ async function showSchedule({ queue, schedule: name }) {
     card("Times", rules.join("\n")),
     card("Payload", textOf(rule, "payload")),
     card("Tenant", rule.tenant),
+    card("Priority", priority?.toString()),
+    card("Headers", Object.entries(headers).map((it) => it.join(": ")).join("\n") || undefined),
     card("Last refusal", refused && `${moment(refused.at_ms)}: ${refused.reason}`),
   ];
   $("#content").replaceChildren(make("ol", { class: "cards" }, ...cards));

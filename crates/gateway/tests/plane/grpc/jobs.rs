@@ -109,6 +109,8 @@ fn a_schedule_is_set_paused_run_listed_and_removed() {
             tenant: Some("shop".into()),
             overlap: true,
             skip_missed: false,
+            priority: Some(3),
+            headers: [("ringway-attempts".into(), "2".into())].into(),
         });
         let set = SetScheduleRequest { queue: "q".into(), rule: rule.clone() };
         assert_eq!(jobs.set_schedule(set).await.unwrap().into_inner().rule, rule);
@@ -118,6 +120,7 @@ fn a_schedule_is_set_paused_run_listed_and_removed() {
         let ran = jobs.run_schedule(leap()).await.unwrap().into_inner();
         let taken = queues.take(wanted("q", 1, 0)).await.unwrap().into_inner();
         assert_eq!(taken.messages[0].headers["ringway-id"], ran.last.clone().unwrap().id);
+        assert_eq!(taken.messages[0].headers["ringway-attempts"], "2");
         let page = jobs.list_schedules(ListSchedulesRequest::default()).await.unwrap().into_inner();
         assert_eq!((page.schedules, &*page.next_cursor), (vec![ran], ""));
         jobs.remove_schedule(leap()).await.unwrap();

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use ringway_jobs::words::{Refusal, Rule, Run, Schedule, from_json, to_json};
+use ringway_jobs::words::{FullRule, FullSchedule, Refusal, Run, Schedule, from_json, to_json};
 use ringway_workflows::{Size, tree_bytes};
 
 use crate::clock::Now;
@@ -29,15 +29,22 @@ const ENTRY_BYTES: usize = 512;
 const CHANGE_BYTES: usize = 13;
 
 /// Returns the bytes for which a schedule counts in quotas.
-pub(crate) fn counted_bytes(rule: &Rule) -> u64 {
+pub(crate) fn counted_bytes(rule: &FullRule) -> u64 {
     let optional = [&rule.zone, &rule.payload, &rule.payload_base64, &rule.tenant];
     let texts = optional.into_iter().flatten().chain([&rule.name, &rule.cron]);
-    (ENTRY_BYTES + texts.map(String::len).sum::<usize>()) as u64
+    (ENTRY_BYTES + texts.map(String::len).sum::<usize>() + header_bytes(rule, String::len)) as u64
+}
+
+/// Returns the memory of the headers of a rule.
+fn header_bytes(rule: &FullRule, bytes: fn(&String) -> usize) -> usize {
+    let headers = &rule.attributes.headers;
+    let texts = headers.iter().map(|(name, value)| bytes(name) + bytes(value));
+    tree_bytes::<String, String>(headers.len()) + texts.sum::<usize>()
 }
 
 #[derive(Default, Debug)]
 pub(crate) struct Entry {
-    pub rule: Rule,
+    pub rule: FullRule,
     /// The next time; `None` while the schedule is paused.
     pub next_ms: Option<u64>,
     pub last: Option<Run>,
@@ -89,6 +96,7 @@ impl Entry {
         let texts = texts.chain(self.last.iter().map(|it| &it.id));
         let texts = texts.chain(self.refused.iter().map(|it| &it.reason));
         let heap = size_of::<Self>() + 2 * name + texts.map(String::capacity).sum::<usize>();
+        let heap = heap + header_bytes(rule, String::capacity);
         let changes = [self.rule_bytes, self.state().len()].into_iter();
         let changes = changes.chain(self.owner.iter().map(String::len));
         Size::new(heap, changes.map(|bytes| CHANGE_BYTES + name + bytes).sum())
@@ -98,15 +106,16 @@ impl Entry {
         to_json(&(self.next_ms, &self.last, &self.refused))
     }
 
-    pub(crate) fn show(&self, queue: &Queue) -> Schedule {
-        Schedule {
+    pub(crate) fn show(&self, queue: &Queue) -> FullSchedule {
+        let schedule = Schedule {
             queue: queue.name.as_str().into(),
-            rule: self.rule.clone(),
+            rule: self.rule.rule.clone(),
             paused: self.next_ms.is_none(),
             next_ms: self.next_ms,
             last: self.last.clone(),
             refused: self.refused.clone(),
-        }
+        };
+        FullSchedule::new(schedule, self.rule.attributes.clone())
     }
 }
 
@@ -218,7 +227,7 @@ impl Schedules {
             Change::Scheduled { name, rule, .. } => {
                 let old = self.take(name).inspect(|it| self.bytes -= counted_bytes(&it.rule));
                 let mut entry = old.unwrap_or_default();
-                entry.rule = from_json(rule).ok().filter(|rule: &Rule| rule.name == name)?;
+                entry.rule = from_json(rule).ok().filter(|rule: &FullRule| rule.name == name)?;
                 entry.rule_bytes = to_json(&entry.rule).len();
                 self.bytes += counted_bytes(&entry.rule);
                 self.insert(entry);

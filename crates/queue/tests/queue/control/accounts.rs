@@ -1,6 +1,6 @@
 //! Large states of each kind: their accounts are right, and their memory returns.
 
-use ringway_jobs::words::Rule;
+use ringway_jobs::words::{Attributes, FullRule, Rule};
 use ringway_queue::Store;
 
 use super::*;
@@ -44,6 +44,8 @@ fn the_accounts_fit_the_allocator_and_the_checkpoint() {
         let mut shop = fill(shape);
         let (name, cron, payload) = ("h".into(), "0 * * * *".into(), Some("x".repeat(10_000)));
         let rule = Rule { name, cron, payload, ..Rule::default() };
+        let attributes = Attributes::default().header("trace", "t".repeat(1_000));
+        let rule = FullRule { rule, attributes };
         shop.stage.store.set_schedule(shop.queue, (&rule, None), shop.stage.now).unwrap();
         let written = written_bytes(&follower(&mut shop));
         shop.stage.store.check_checkpoint(written);

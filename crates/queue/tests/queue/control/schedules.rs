@@ -1,7 +1,7 @@
 //! When schedules run, and when they do not.
 
-use ringway_jobs::words::{List, Rule, Schedule};
-use ringway_protocol::{Code, QueueOptions};
+use ringway_jobs::words::{Attributes, FullRule, FullSchedule, List, Rule, from_json, to_json};
+use ringway_protocol::{Attribute, Code, QueueOptions};
 
 use super::Shop;
 
@@ -17,7 +17,11 @@ fn hourly() -> Rule {
 }
 
 impl Shop {
-    fn set(&mut self, rule: &Rule) -> Result<Schedule, Code> {
+    fn set(&mut self, rule: &Rule) -> Result<FullSchedule, Code> {
+        self.set_full(&rule.clone().into())
+    }
+
+    fn set_full(&mut self, rule: &FullRule) -> Result<FullSchedule, Code> {
         self.stage
             .store
             .set_schedule(self.queue, (rule, None), self.stage.now)
@@ -34,7 +38,7 @@ impl Shop {
         std::iter::from_fn(run).sum()
     }
 
-    fn schedules(&self) -> Vec<Schedule> {
+    fn schedules(&self) -> Vec<FullSchedule> {
         let (mut all, mut list) = (Vec::new(), List::default());
         loop {
             let page = self
@@ -49,7 +53,7 @@ impl Shop {
     }
 
     fn refusal(&self) -> String {
-        self.schedules().remove(0).refused.unwrap().reason
+        self.schedules().remove(0).schedule.refused.unwrap().reason
     }
 }
 
@@ -126,4 +130,46 @@ fn runs_by_hand_in_one_millisecond_are_different_jobs() {
         shop.stage.store.run_schedule_now(shop.queue, "h", &|_, _| Ok(()), shop.stage.now).unwrap();
     }
     assert_eq!(shop.take(9).1, "xxx");
+}
+
+/// Runs a schedule whose rule has these further fields, and returns the task and the priority of
+/// its job.
+fn run_with(shop: &mut Shop, fields: &str) -> Result<(Option<String>, u64), Code> {
+    let rule = format!(r#"{{"name": "h", "cron": "@daily", "overlap": true, {fields}}}"#);
+    shop.set_full(&from_json(&rule).map_err(|_| Code::Malformed)?)?;
+    shop.restart(true);
+    let (store, now) = (&mut shop.stage.store, shop.stage.now);
+    let ran = store.run_schedule_now(shop.queue, "h", &|_, _| Ok(()), now).unwrap();
+    let job = store.job(shop.queue, &ran.schedule.last.unwrap().id, now).unwrap();
+    Ok((job.task, job.job.sequence.unwrap() >> 60))
+}
+
+#[test]
+fn a_run_has_its_task_and_its_priority() {
+    let (mut shop, call) = (Shop::new(""), r#""payload": "{\"task\": \"sum\"}""#);
+    let task = |name: &str, priority| Ok((Some(name.to_owned()), priority));
+    assert_eq!(run_with(&mut shop, call), task("sum", 0));
+    shop.put("usual", &[Attribute::Priority(3)], 50).unwrap();
+    shop.put("urgent", &[Attribute::Priority(6)], 5).unwrap();
+    for (fields, expected) in [
+        (call, task("sum", 3)),
+        (&format!(r#"{call}, "priority": 0"#), task("sum", 0)),
+        (&format!(r#"{call}, "headers": {{"ringway-task": "other"}}"#), task("other", 3)),
+        (r#""payload": "[\"sum\"]""#, Ok((None, 0))),
+        (r#""payload": "{\"task\": 7}", "priority": 7"#, Ok((None, 7))),
+        (r#""priority": 8"#, Err(Code::InvalidOption)),
+        (r#""headers": {"ringway-attempts": "0"}"#, Err(Code::InvalidOption)),
+        (r#""headers": {"ringway-owner": "ann"}"#, Err(Code::InvalidOption)),
+        (r#""priorty": 1"#, Err(Code::Malformed)),
+    ] {
+        assert_eq!(run_with(&mut shop, fields), expected, "{fields}");
+    }
+}
+
+#[test]
+fn earlier_versions_read_a_rule_without_attributes_and_any_reply() {
+    assert_eq!(to_json(&FullRule::from(hourly())), to_json(&hourly()));
+    let attributes = Attributes::default().priority(1).header("trace", "a81f");
+    let set = Shop::new("").set_full(&FullRule { rule: hourly(), attributes }).unwrap();
+    assert_eq!(from_json(&to_json(&set)), Ok(set.schedule));
 }

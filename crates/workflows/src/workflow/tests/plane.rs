@@ -17,6 +17,7 @@ pub struct Job {
     pub sequence: u64,
     pub headers: Vec<(String, String)>,
     pub payload: String,
+    pub priority: u8,
 }
 
 #[derive(Default)]
@@ -34,6 +35,7 @@ pub struct Plane {
 impl Plane {
     pub fn new(definition: &str) -> Self {
         let mut plane = Self { now: Now { ms: 1_000, wall_ms: 1_000_000 }, ..Self::default() };
+        (plane.workflow.sends_blobs, plane.follower.sends_blobs) = (true, true);
         plane.ask(Ask::Define(definition.into())).expect("a valid definition");
         plane
     }
@@ -91,7 +93,7 @@ impl Plane {
             self.answer_all(withdrawals);
             let sends =
                 self.record(|workflow, now, record| workflow.take_due("test.flow", now, record));
-            if sends.is_empty() {
+            if sends.is_empty() && !self.workflow.has_withdrawals() {
                 return;
             }
             for send in sends {
@@ -117,7 +119,8 @@ impl Plane {
                     correlation,
                     sequence: self.sent,
                     headers,
-                    payload: text(record.payload),
+                    priority: record.traits().priority,
+                    payload: text(record.payload) + &text(&send.blob),
                 });
             }
         }
