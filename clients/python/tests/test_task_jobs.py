@@ -189,6 +189,10 @@ def test_a_job_carries_its_limits_and_its_handler(app: ringway.Tasks) -> None:
         [b"charge", b"3", b"60000", b"refund"],
         [b"charge", b"3", b"1500", b"other"],
     ]
+    app.queue.set_schedule("rare", charge.payload(DAY), cron="@yearly", attempts=5)
+    app.queue.run_schedule("rare")
+    [scheduled] = app.queue.take(1)
+    assert [scheduled.headers[name] for name in names] == [b"charge", b"5", b"60000", b"refund"]
     foreign = ringway.Tasks("other").task(name="f")(lambda failed: None)
     wrong: list[dict[str, Any]] = [{"timeout": 0}, {"on_failure": foreign}, {"on_failure": print}]
     for options in wrong:

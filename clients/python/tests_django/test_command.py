@@ -61,3 +61,10 @@ def test_a_wrong_queue_or_backend(project: Project, tmp_path: Path) -> None:
     for flag in ("unknown", "--backend=immediate"):
         with working(project, tmp_path, flag) as worker:
             assert worker.wait(PATIENCE) == 1
+
+
+def test_a_time_limit_and_a_handler(project: Project, shop: Any, tmp_path: Path) -> None:
+    with working(project, tmp_path):
+        result = shop.hangs_too_long.enqueue()
+        until((tmp_path / f"mourned-{result.id}").exists, PATIENCE)
+    assert "took longer" in finished(result).errors[0].traceback

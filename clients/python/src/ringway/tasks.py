@@ -22,7 +22,7 @@ from ringway.commits import put_after_commit
 from ringway.core import arguments
 from ringway.core.annotations import Annotations
 from ringway.core.arguments import Label, Seconds, Text
-from ringway.core.calls import read_call, task_in, write_call, write_result
+from ringway.core.calls import LimitedCall, read_call, task_in, write_call, write_result
 from ringway.core.job import ATTEMPTS, ON_FAILURE, TASK, TIMEOUT, CannotRun, Job, Terms
 from ringway.errors import InvalidArgument
 
@@ -392,7 +392,11 @@ class Task(Generic[P, R, T]):
     def payload(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
         """The payload of a job with these arguments, for example for a schedule."""
         self._check(args, kwargs, InvalidArgument)
-        return write_call(self.name, args, kwargs)
+        payload = write_call(self.name, args, kwargs)
+        if TIMEOUT in self._headers or ON_FAILURE in self._headers:
+            payload = LimitedCall(payload)
+            payload.headers = self._headers
+        return payload
 
     def job(self, id: Label) -> JobHandle[T]:
         """Like :meth:`Tasks.job`, for a job of this task and with the type of its result."""

@@ -18,7 +18,7 @@ from django.tasks.signals import task_finished, task_started
 from django.utils import timezone, translation
 
 import ringway
-from ringway.django import retries
+from ringway.django import on_failure, retries, timeout
 
 turns = count()
 signals: list[list[Any]] = []
@@ -180,6 +180,18 @@ async def outlasts(name: str) -> None:
 @retries(1)
 async def outlasts_and_retries(name: str) -> None:
     await outlasts.func(name)
+
+
+@task
+def mourns(failed: dict[str, Any]) -> None:
+    Path(f"mourned-{failed['id']}").touch()
+
+
+@task
+@timeout(0.05)
+@on_failure(mourns)
+async def hangs_too_long() -> None:
+    await asyncio.Event().wait()
 
 
 @receiver(task_finished)

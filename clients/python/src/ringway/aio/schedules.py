@@ -7,6 +7,7 @@ from typing import Any
 
 from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds, Text
+from ringway.core.calls import LimitedCall
 from ringway.core.control import Schedule, read_schedule
 from ringway.core.deadline import Timeout
 from ringway.core.flows import encoded
@@ -45,7 +46,8 @@ class Scheduled:
 
         ``task`` is needed only if the payload does not name it. Without a ``priority``, a task
         gets the one that is most used in its queue. ``time_limit`` holds for each of the
-        ``attempts``, and the task ``on_failure`` is called if the last one fails.
+        ``attempts``, and the task ``on_failure`` is called if the last one fails. A payload from
+        :meth:`ringway.Task.payload` brings those of its task.
         """
         named = {
             "ringway-task": task,
@@ -53,6 +55,8 @@ class Scheduled:
             "ringway-timeout": _digits(time_limit, arguments.milliseconds, "time_limit"),
             "ringway-on-failure": on_failure,
         }
+        if isinstance(payload, LimitedCall):
+            named = {name: value or payload.headers.get(name) for name, value in named.items()}
         given = arguments.pairs(headers, "headers")
         given += arguments.pairs({k: v for k, v in named.items() if v is not None}, "headers")
         rule: dict[str, object] = {

@@ -24,6 +24,13 @@ _SUPPORTED = (
 )
 
 
+class LimitedCall(str):
+    """The payload of a task with a time limit or a handler. A schedule gives its jobs these."""
+
+    __slots__ = ("headers",)
+    headers: dict[str, str]
+
+
 def write_call(task: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
     """The payload of a call. :class:`InvalidArgument` names an argument that it cannot carry."""
     types: typed.Types = {}

@@ -23,15 +23,19 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ringway.core import arguments
+from ringway.core.job import ON_FAILURE, TIMEOUT
+from ringway.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from ringway.django.backend import RingwayBackend
 
-__all__ = ["RingwayBackend", "retries"]
+__all__ = ["RingwayBackend", "on_failure", "retries", "timeout"]
 
 F = TypeVar("F")
 RETRIES = "ringway_retries"
 """The attribute in which a function has its retries."""
+HEADERS = "ringway_headers"
+"""The attribute in which a function has further headers for its jobs."""
 
 
 def retries(count: int) -> Callable[[F], F]:
@@ -40,6 +44,33 @@ def retries(count: int) -> Callable[[F], F]:
 
     def mark(task: F) -> F:
         setattr(getattr(task, "func", task), RETRIES, count)
+        return task
+
+    return mark
+
+
+def timeout(limit: arguments.Seconds | str) -> Callable[[F], F]:
+    """Limits the time of each attempt of a task. Other backends ignore it."""
+    if not (limit_ms := arguments.milliseconds(limit, "timeout")):
+        raise InvalidArgument("timeout is 0: pass a time, or leave it out")
+    return _with_header(TIMEOUT, str(limit_ms))
+
+
+def on_failure(handler: Any) -> Callable[[F], F]:
+    """Names a task that runs when this one has failed for good, also if its worker has died.
+
+    ``handler`` is that task, or its dotted path. Other backends ignore it.
+    """
+    path = getattr(handler, "module_path", handler)
+    if not isinstance(path, str):
+        raise InvalidArgument(f"on_failure is {handler!r}: pass a task, or its dotted path")
+    return _with_header(ON_FAILURE, arguments.label(path, "on_failure"))
+
+
+def _with_header(name: str, value: str) -> Callable[[F], F]:
+    def mark(task: F) -> F:
+        function = getattr(task, "func", task)
+        setattr(function, HEADERS, getattr(function, HEADERS, {}) | {name: value})
         return task
 
     return mark

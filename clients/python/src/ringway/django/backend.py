@@ -26,7 +26,7 @@ from ringway.core.control import JobDetails
 from ringway.core.job import ATTEMPTS, TASK, Job, Reject
 from ringway.core.records import Record
 from ringway.core.typed import evaluated
-from ringway.django import RETRIES, declared
+from ringway.django import HEADERS, RETRIES, declared
 from ringway.django.history import HEADER, History, change, moment, read_error, read_outcome
 from ringway.django.options import Options, read_options
 from ringway.errors import InvalidArgument, NoSuchJob
@@ -116,8 +116,9 @@ class RingwayBackend(BaseTaskBackend):
 
         def new_job() -> NewJob:
             attempts = str(self.attempts_of(task))
+            headers = {TASK: task.module_path, ATTEMPTS: attempts, HEADER: history.text()}
             attributes = {
-                "headers": {TASK: task.module_path, ATTEMPTS: attempts, HEADER: history.text()},
+                "headers": headers | getattr(task.func, HEADERS, {}),
                 "priority": bisect_right(PRIORITY_STEPS, task.priority),
                 "at": task.run_after,
             }
