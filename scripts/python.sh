@@ -21,7 +21,8 @@ PATH=$environment/bin:$PATH
 pip install --quiet --disable-pip-version-check "clients/python[test]"
 
 cd clients/python
-scripts=(../../scripts/sandbox.py ../../bench/{ageing,application,shapes,fast_paths,tasks,versions}.py)
+scripts=(../../bench/{ageing,application,shapes,fast_paths,tasks,versions}.py)
+scripts+=(../../scripts/sandbox.py)
 example=../../deploy/balancer/shop.py tests=(../../tests/program/sqs/{promises,proxies,recipe}.py)
 tests+=(../../tests/program/consumers ../../tests/released/f51c540f ../../tests/{k6.py,contract})
 ruff check --quiet --config pyproject.toml . "${scripts[@]}" $example
