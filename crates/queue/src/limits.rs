@@ -163,6 +163,9 @@ pub(crate) const REFUSED_WAIT_NS: u64 = 10_000_000_000;
 /// Nanoseconds from the first refusal of a job until it can fail. The pool that can run it may be
 /// starting, or connecting again after a restart of the server.
 pub(crate) const REFUSED_GRACE_NS: u64 = 5_000_000_000;
+/// Nanoseconds after a pool has left a queue in which no refused job of that queue fails. The pool
+/// may have been the only one with the task, and an application needs time to start again.
+pub(crate) const SUCCESSOR_WAIT_NS: u64 = 60_000_000_000;
 /// Refusals of pools that a partition remembers at least, and for how long after their last use.
 pub(crate) const REFUSALS_MAX: usize = 32_768;
 pub(crate) const REFUSALS_KEPT_NS: u64 = 2 * REFUSED_WAIT_NS;

@@ -104,7 +104,8 @@ impl Store {
         if self.subscriptions.slots.is_empty() && self.leaving.is_empty() {
             self.subscriptions.slots.shrink(|_| true);
             self.subscriptions.ids.shrink_to(0);
-            (self.sessions.recent, self.sessions.older, self.refusals) = Default::default();
+            (self.sessions.recent, self.sessions.older) = Default::default();
+            self.refusals.clear();
         }
         self.refusals.age(self.uses.clock_ns);
         self.wheel.shrink(busy + self.waits.slots.slots());

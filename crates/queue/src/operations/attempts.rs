@@ -288,32 +288,32 @@ impl Store {
 
     /// Ends messages that have left the lease in `slot`, because its pool is lost. If one of its
     /// jobs `may_have_crashed` the others, each that has begun comes closer to being a suspect.
+    /// Suspects that have run together keep their attempts, since only one of them may be guilty.
     #[cold]
     pub(crate) fn end_for_pool(
         &mut self,
         slot: u32,
         holder: GroupSlot,
         mut piece: Piece,
-        may_have_crashed: bool,
+        (may_have_crashed, is_alone): (bool, bool),
         now: Now,
     ) {
         while piece.count > 0 {
             let mut begun = self.leases.begun.range((slot, piece.sequence)..(slot, piece.end()));
-            let (until, end) = match begun.next() {
+            let (until, mut end) = match begun.next() {
                 Some((&(_, first), &limit)) if first == piece.sequence => {
                     (first + 1, End::Abandoned(limit, now))
                 }
                 next => (next.map_or(piece.end(), |(key, _)| key.1), End::Undelivered(now)),
             };
             let mut front = self.segments.split(&mut piece, until);
-            if may_have_crashed && matches!(end, End::Abandoned(..)) {
+            if matches!(end, End::Abandoned(..)) && (may_have_crashed || front.is_suspect()) {
+                if front.is_suspect() && !is_alone {
+                    end = End::Undelivered(now);
+                }
                 front.losses = front.losses.saturating_add(1).min(SUSPECT);
-                self.catalog
-                    .at_mut(holder.slot)
-                    .groups
-                    .at_mut(holder.group)
-                    .waits
-                    .suspects_passed = 0;
+                let group = self.catalog.at_mut(holder.slot).groups.at_mut(holder.group);
+                group.waits.suspects_passed = 0;
             }
             self.end_piece(holder, front, end);
         }

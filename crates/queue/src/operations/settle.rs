@@ -276,7 +276,7 @@ impl Store {
             self.leases[slot].pieces_of(&self.segments, &self.claimed, &mut ending);
         }
         self.refund(slot, &ending);
-        let Lease { taker, subscription, .. } = self.leases[slot];
+        let Lease { taker, subscription, messages, .. } = self.leases[slot];
         let (is_of_pool, of) = (taker == Taker::Pool, self.subscriptions.slots.get(subscription));
         let may_have_crashed =
             matches!(end, End::Lost(_)) && of.is_some_and(|it| it.shares_process);
@@ -286,7 +286,7 @@ impl Store {
         for piece in ending.drain(..) {
             match end {
                 End::Lost(now) | End::GivenBack(now) if is_of_pool => {
-                    self.end_for_pool(slot, holder, piece, may_have_crashed, now);
+                    self.end_for_pool(slot, holder, piece, (may_have_crashed, messages == 1), now);
                 }
                 _ => self.end_piece(holder, piece, end),
             }

@@ -17,7 +17,10 @@
 //! other messages get deliveries in turn. Until the suspects are overdue, a subscription then gets
 //! one delivery at a time, or it would not be free again.
 //!
-//! A pool that runs each job in a process of its own gets suspects like other messages.
+//! A pool that runs each job in a process of its own gets suspects like other messages. Any other
+//! pool leaves all its jobs as suspects when it is killed, and jobs can be long. So it gets other
+//! messages again after [`SUSPECT_WAIT_MS`]. Of more than [`ALONE_MAX`] suspects, each delivery has
+//! twice as many as the one before. If such a delivery is lost, it does not count as an attempt.
 //!
 //! None of these methods does any work while the partition has no suspects.
 
@@ -48,6 +51,8 @@ use crate::store::Store;
 const PASSED_PER_MORE: u32 = 64;
 /// Maximum number of suspects in one delivery.
 const TOGETHER_MAX: u32 = 16;
+/// Up to so many suspects run alone in a pool whose jobs share a process.
+const ALONE_MAX: u64 = 8;
 /// Maximum number of waiting requests that are searched for a free consumer.
 const WAITS_LOOKED_AT_MAX: usize = 64;
 /// Maximum number of groups with suspects that are checked at a time. The remaining groups follow
@@ -95,6 +100,13 @@ impl Store {
         self.suspected.watch = None;
         for (lease, until_ns) in self.leases.consumers.turns.clone() {
             if until_ns <= now.ns { self.end_suspect(lease) } else { self.look_again(until_ns) }
+        }
+        for (lease, at_ns) in self.leases.consumers.openings.clone() {
+            if at_ns > now.ns {
+                self.look_again(at_ns);
+            } else if let Some(asker) = self.leases.consumers.open(lease) {
+                self.arrange_all(asker);
+            }
         }
         self.offer_suspects();
         if self.suspected.groups.len() > GROUPS_PER_LOOK_MAX {
@@ -198,12 +210,19 @@ impl Store {
             Asks::Subscription(index) => (self.next_push(turn, index, now)?, Asked::Push(turn.id)),
             _ => unreachable!("nothing else waits at a group"),
         };
-        let outcome = self.deliver_suspect(&take, turn.group, Some(origin), meanwhile, now, taken);
+        let is_shared =
+            matches!(asks, Asks::Subscription(it) if self.subscriptions[it].shares_process);
+        let terms = (meanwhile, is_shared);
+        let outcome = self.deliver_suspect(&take, turn.group, Some(origin), terms, now, taken);
         if outcome.is_ok() && taken.count == 0 {
             return None;
         }
         if let Some(lease) = self.leases.slot(taken.lease).filter(|_| self.isolates_jobs(asks)) {
             self.end_suspect(lease);
+        } else if let Some(lease) = self.leases.slot(taken.lease).filter(|_| is_shared) {
+            let at_ns = deadline_ns(now.ns, SUSPECT_WAIT_MS);
+            self.leases.consumers.openings.insert(lease, at_ns);
+            self.look_again(at_ns);
         }
         match asks {
             Asks::Subscription(index) => self.end_push(turn, index, now, taken),
@@ -279,7 +298,7 @@ impl Store {
                 return Ok(true);
             }
         }
-        self.deliver_suspect(take, group, origin, meanwhile, now, taken)?;
+        self.deliver_suspect(take, group, origin, (meanwhile, false), now, taken)?;
         if let Some(asker) = asker {
             self.arrange_all(asker);
         }
@@ -287,20 +306,24 @@ impl Store {
     }
 
     /// Delivers the next suspects of a group that have not expired: usually one, or several if many
-    /// were acknowledged before.
+    /// were acknowledged before. `is_shared` stands for a pool whose jobs share a process.
     fn deliver_suspect(
         &mut self,
         take: &Take,
         group: usize,
         origin: Option<Origin>,
-        meanwhile: Meanwhile,
+        (meanwhile, is_shared): (Meanwhile, bool),
         now: Now,
         taken: &mut Taken,
     ) -> Result<(), Rejection> {
         self.check_leases(take)?;
         let slot = take.queue.slot() as u32;
         let passed = self.catalog.at(slot).groups.at(group).waits.suspects_passed;
-        let together = (passed / PASSED_PER_MORE).clamp(1, TOGETHER_MAX);
+        let are_many = u64::from(passed) + self.catalog.at(slot).logs.suspects(group) > ALONE_MAX;
+        let together = match is_shared && are_many {
+            true => passed.saturating_add(1),
+            false => (passed / PASSED_PER_MORE).clamp(1, TOGETHER_MAX),
+        };
         let Budget { messages_max, bytes_max: mut bytes_left } =
             limits(take, together.min(take.messages_max));
         let mut pieces: Vec<Piece> = Vec::new();
@@ -312,8 +335,8 @@ impl Store {
                 continue;
             }
             taken.is_cold = !self.segments.is_ready(&piece);
-            let is_full =
-                !pieces.is_empty() && (piece.bytes > bytes_left || queue.control.is_some());
+            let is_counted = if is_shared { queue.has_limits() } else { queue.control.is_some() };
+            let is_full = !pieces.is_empty() && (piece.bytes > bytes_left || is_counted);
             if taken.is_cold || is_full || !queue.allows(&self.segments, group, &piece, now) {
                 queue.logs.of_mut(piece.sequence).cursors.at_mut(group).give_back(piece);
                 break;

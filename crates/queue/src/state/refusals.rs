@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use ringway_protocol::{QueueId, SubscriptionId};
 
 use crate::containers::heap::heap;
-use crate::limits::{REFUSALS_KEPT_NS, REFUSALS_MAX};
+use crate::limits::{REFUSALS_KEPT_NS, REFUSALS_MAX, SUCCESSOR_WAIT_NS};
 
 /// A job, by its queue, the index of its group and its sequence, and a pool that has refused it.
 type Refusal = (Job, SubscriptionId);
@@ -20,6 +20,8 @@ pub(crate) struct Refusals {
     recent: BTreeMap<Refusal, u64>,
     older: BTreeMap<Refusal, u64>,
     since_ns: u64,
+    /// For the queues that a pool has just left, until when its successor is awaited.
+    awaited: BTreeMap<QueueId, u64>,
 }
 
 impl Refusals {
@@ -50,6 +52,21 @@ impl Refusals {
         self.recent.range(of_job(job)).map(|(_, at_ns)| *at_ns).chain(is_crowded.then_some(0)).min()
     }
 
+    /// Notes that a pool has left a queue.
+    pub fn await_successor(&mut self, queue: QueueId, now_ns: u64) {
+        self.awaited.insert(queue, now_ns + SUCCESSOR_WAIT_NS);
+    }
+
+    /// Returns until when no job of a queue fails for lack of a pool that can run it.
+    pub fn awaited_ns(&self, queue: QueueId) -> u64 {
+        self.awaited.get(&queue).copied().unwrap_or(0)
+    }
+
+    /// Forgets all refusals, because no pool is left.
+    pub fn clear(&mut self) {
+        (self.recent, self.older) = Default::default();
+    }
+
     pub fn add(&mut self, job: Job, pool: SubscriptionId, now_ns: u64) {
         self.age(now_ns);
         self.recent.entry((job, pool)).or_insert(now_ns);
@@ -65,6 +82,7 @@ impl Refusals {
     pub fn age(&mut self, now_ns: u64) {
         if self.recent.len() >= REFUSALS_MAX || now_ns >= self.since_ns + REFUSALS_KEPT_NS {
             (self.older, self.since_ns) = (std::mem::take(&mut self.recent), now_ns);
+            self.awaited.retain(|_, until_ns| *until_ns > now_ns);
         }
     }
 }
@@ -73,4 +91,4 @@ fn of_job(job: Job) -> std::ops::RangeInclusive<Refusal> {
     (job, SubscriptionId(0))..=(job, SubscriptionId(u64::MAX))
 }
 
-heap!(Refusals: recent, older);
+heap!(Refusals: recent, older, awaited);

@@ -46,7 +46,8 @@ impl Store {
         let Wait { queue, group, origin, .. } = self.waits[wait];
         let group = usize::from(group);
         self.presume_begun(index);
-        if self.subscriptions[index].is_pool && matches!(end(now), End::Lost(_)) {
+        let is_pool = self.subscriptions[index].is_pool;
+        if is_pool && matches!(end(now), End::Lost(_)) {
             // If only the connection is lost, the pool can still report the outcome.
             for slot in self.leases_with_last_attempts(index) {
                 self.spare_lease(index, slot, now);
@@ -57,6 +58,9 @@ impl Store {
         let (messages, promised) = self.subscriptions.leave(index);
         let found = self.catalog.at_mut(queue);
         let (id, turns) = (found.id, *found.groups.at(group).waits);
+        if is_pool {
+            self.refusals.await_successor(id, now.ns);
+        }
         let steps_down = self.is_active(turns.active, origin) && turns.is_deserted();
         if steps_down {
             self.catalog.at_mut(queue).groups.at_mut(group).waits.leaving = true;

@@ -38,8 +38,9 @@ impl Store {
             refusers.push(pool);
             if self.other_pool(named, &refusers).is_none() {
                 let since_ns = self.refusals.first_ns(named).unwrap_or(now.ns);
-                let left_ms =
-                    (since_ns + REFUSED_GRACE_NS).saturating_sub(now.ns).div_ceil(1_000_000);
+                let until_ns = (since_ns + REFUSED_GRACE_NS).max(self.refusals.awaited_ns(queue));
+                let left_ns = until_ns.saturating_sub(now.ns).min(REFUSED_GRACE_NS);
+                let left_ms = left_ns.div_ceil(1_000_000);
                 // The caller of a job that would expire meanwhile is better served by the error.
                 let expires_ms = self.catalog.get(queue)?.expires_at_ms(&self.segments, &one);
                 if left_ms == 0 || expires_ms.is_some_and(|at_ms| at_ms <= now.ms() + 2 * left_ms) {

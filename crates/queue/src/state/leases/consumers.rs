@@ -88,12 +88,15 @@ pub(crate) struct Consumers {
     suspects: BTreeMap<u32, AskerName>,
     /// The leases among them that are only turns between suspects, and until when they count.
     pub turns: BTreeMap<u32, u64>,
+    /// Those that pools hold, and from when such a pool gets other messages beside them.
+    pub openings: BTreeMap<u32, u64>,
 }
 
 impl Consumers {
     pub fn new(partition: u8) -> Self {
-        let (leases, holders, suspects, turns) = Default::default();
-        Self { leases, partition: partition.into(), is_any_free: false, holders, suspects, turns }
+        let (leases, is_any_free, holders, suspects, turns, openings) = Default::default();
+        let partition = partition.into();
+        Self { leases, partition, is_any_free, holders, suspects, turns, openings }
     }
 
     /// The counts of one consumer are adjacent, so that many partitions share a cache line.
@@ -146,8 +149,17 @@ impl Consumers {
         let asker = self.suspects.remove(&lease)?;
         self.holders.remove(&asker);
         self.turns.remove(&lease);
+        self.openings.remove(&lease);
+        Some(asker)
+    }
+
+    /// Lets the holder of a suspect get messages that are no suspects. Returns that consumer.
+    pub fn open(&mut self, lease: u32) -> Option<AskerName> {
+        self.openings.remove(&lease);
+        let asker = *self.suspects.get(&lease)?;
+        self.holders.get_mut(&asker)?.1 = Meanwhile::Others;
         Some(asker)
     }
 }
 
-heap!(Consumers: holders, suspects, turns);
+heap!(Consumers: holders, suspects, turns, openings);

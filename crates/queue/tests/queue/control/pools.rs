@@ -136,6 +136,75 @@ fn a_refused_job_waits_five_seconds_for_a_pool_that_is_starting() {
 }
 
 #[test]
+fn refused_jobs_outlast_the_restart_of_the_only_pool_that_can_run_them() {
+    for (away_seconds, last) in [(50, Passed::Returned), (70, Passed::Last)] {
+        let mut shop = Shop::new("");
+        shop.start_pool(1, PoolKind::Processes, 1);
+        shop.start_pool(2, PoolKind::Processes, 1);
+        shop.stage.advance(100_000);
+        shop.lose_pool(2);
+        shop.put("new", &[], 1).unwrap();
+        let mut passed = Vec::new();
+        while passed.len() < away_seconds / 5 && passed.last() != Some(&Passed::Last) {
+            let job = shop.only_push();
+            passed.push(shop.refuse(&job));
+            shop.stage.advance(5_010);
+        }
+        assert_eq!(passed.last(), Some(&last));
+    }
+}
+
+/// Each round lasts a second, and the job `poison` crashes the pool in it.
+#[test]
+fn many_suspects_run_in_few_rounds_and_only_the_guilty_one_dies() {
+    for poison in [None, Some(0), Some(1), Some(57), Some(199)] {
+        let options = QueueOptions { deliveries_max: 2, ..QueueOptions::default() };
+        let (mut shop, mut pool) = (Shop::with("", options), 1);
+        for job in 0..200 {
+            shop.put(&job.to_string(), &[], 1).unwrap();
+        }
+        shop.start_pool(pool, PoolKind::SharedProcess, 256);
+        let (mut done, mut rounds) = (BTreeSet::new(), 0);
+        for _ in 0..200 {
+            let jobs = shop.pushed();
+            jobs.iter().for_each(|job| shop.begin(job));
+            rounds += u32::from(!jobs.is_empty());
+            if pool == 1 || jobs.iter().any(|job| job.payload.parse().ok() == poison) {
+                shop.lose_pool(pool);
+                pool += 1;
+                shop.start_pool(pool, PoolKind::SharedProcess, 256);
+            } else {
+                for job in jobs {
+                    shop.ack(job.lease, job.index);
+                    done.insert(job.payload.parse::<u32>().unwrap());
+                }
+            }
+            shop.stage.advance(1_000);
+        }
+        assert_eq!(done, BTreeSet::from_iter((0..200).filter(|job| Some(*job) != poison)));
+        assert!(shop.pushed().is_empty());
+        assert!(rounds <= if poison.is_some() { 45 } else { 10 }, "{poison:?}: {rounds}");
+    }
+}
+
+#[test]
+fn a_long_suspect_keeps_other_jobs_out_of_its_pool_for_five_seconds() {
+    let options = QueueOptions { deliveries_max: 2, ..QueueOptions::default() };
+    let mut shop = Shop::with("", options);
+    shop.put("suspect", &[], 2).unwrap();
+    shop.start_pool(1, PoolKind::SharedProcess, 8);
+    shop.pushed().iter().for_each(|job| shop.begin(job));
+    shop.lose_pool(1);
+    shop.start_pool(2, PoolKind::SharedProcess, 8);
+    assert_eq!(shop.only_push().payload, "suspect");
+    shop.put("fresh", &[], 1).unwrap();
+    shop.stage.advance(4_900);
+    assert!(shop.pushed().is_empty());
+    shop.stage.advance(200);
+    assert_eq!(shop.only_push().payload, "fresh", "the other suspect still waits");
+}
+
+#[test]
 fn jobs_that_were_lost_twice_with_one_process_run_apart() {
     for (kind, together) in [(PoolKind::SharedProcess, 1), (PoolKind::Processes, 8)] {
         let mut shop = Shop::new("");
