@@ -13,7 +13,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import freezegun
 import pydantic
@@ -205,6 +205,33 @@ def test_a_job_carries_its_limits_and_its_handler(app: ringway.Tasks) -> None:
             call = json.dumps({"task": "refund", "args": [failure | payload]})
             app.queue.put(call, id="handler", headers={"ringway-task": "refund"})
             assert refund.job("handler").result(PATIENCE) == ["a", "charge", 3, "no", args]
+
+
+class Patch(pydantic.BaseModel):
+    email: str | None = None
+    customers: list[Customer] = []
+
+
+class Stamped(Patch):
+    token: UUID = pydantic.Field(default_factory=uuid4)
+
+
+def test_the_unset_fields_of_a_model_stay_unset() -> None:
+    patch, stamped = Patch(customers=[Customer.model_validate({"since": DAY})]), Stamped()
+    payload = ringway.Tasks("shop").task(name="f")(lambda *_: None).payload(patch, stamped)
+    assert json.loads(payload)["args"][0]["customers"][0]["creditLimit"] == "0"
+    _, (got, got_stamped), _ = read_call(payload.encode())
+    assert got.model_dump(exclude_unset=True) == {"customers": [{"since": DAY}]}
+    assert (got_stamped.token, "email" in got_stamped.model_fields_set) == (stamped.token, False)
+
+
+def test_a_task_of_another_language_is_refused_whatever_its_payload_is() -> None:
+    app = ringway.Tasks("shop")
+    app.task(name="own")(lambda: None)
+    for task, error in ("other", ringway.CannotRun), ("own", ringway.Reject):
+        with pytest.raises(ringway.Reject) as raised:
+            app(ringway.testing.job(b"\xff", headers={"ringway-task": task}))
+        assert type(raised.value) is error
 
 
 def test_a_unit_test_runs_the_handler_of_a_final_failure() -> None:

@@ -152,3 +152,18 @@ def handle(job):
         with pytest.raises(ringway.JobFailed, match=r"took longer|has ended before the job"):
             call.result()
     assert (tmp_path / "told").exists()
+
+
+def test_the_time_limit_of_a_task_holds_for_a_job_without_one(
+    address: str, name: str, tmp_path: Path
+) -> None:
+    code = f"""
+import ringway, time
+app = ringway.Tasks({name!r})
+app.task(name="slow", timeout=0.2, retries=0)(lambda: time.sleep(300))
+"""
+    pool = working(address, name, tmp_path, code, "--python", "tasks:app")
+    with ringway.connect(address) as client, pool:
+        call = client.declare(name).call('{"task": "slow"}', timeout=120)
+        with pytest.raises(ringway.JobFailed, match="took longer"):
+            call.result()

@@ -49,6 +49,14 @@ impl Pool {
         of_task.copied().unwrap_or(self.options.deliveries_max)
     }
 
+    /// Returns the time limit of a job's task. Its entry among the limits has milliseconds, and a
+    /// name that no task has, so that an earlier pool ignores it.
+    pub fn task_timeout(&self, job: &Job) -> Option<Duration> {
+        let limits = Some(&self.attempts.task_limits).filter(|limits| !limits.is_empty())?;
+        let limit_ms = limits.get(&format!("timeout\t{}", task(&job.line)?))?;
+        Some(Duration::from_millis((*limit_ms).into()))
+    }
+
     /// Whether a job has waited for so long that the rates of its queue have to allow it again.
     fn is_late(&self, job: &Job, now: Instant) -> bool {
         self.credit.is_limited && job.session.is_some() && now - job.arrived >= LIMITED_WAIT_MAX

@@ -243,6 +243,7 @@ impl Pool {
             }
             if !self.settler.adopt(&job) {
                 (job.claim.arrived, job.claim.attempts_max) = (now, self.attempts_max(&job));
+                job.claim.own_timeout = job.own_timeout.or_else(|| self.task_timeout(&job));
                 self.waiting.push_back(job);
             }
         }

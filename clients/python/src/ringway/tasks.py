@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import cache, partial, update_wrapper
 from itertools import groupby
+from math import ceil
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 from weakref import WeakSet
 
@@ -23,7 +24,7 @@ from ringway.core import arguments
 from ringway.core.annotations import Annotations
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.calls import LimitedCall, read_call, task_in, write_call, write_result
-from ringway.core.job import ATTEMPTS, ON_FAILURE, TASK, TIMEOUT, CannotRun, Job, Terms
+from ringway.core.job import ATTEMPTS, ON_FAILURE, TASK, TIMEOUT, CannotRun, Job, Reject, Terms
 from ringway.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -272,8 +273,11 @@ class Tasks:
         return self._outlets.setdefault(os.getpid(), outlet)
 
     def task_attempts(self) -> dict[str, int]:
-        """The limits of the tasks that have one. The pool reports them to the server."""
-        return {name: it.retries + 1 for name, it in self.tasks.items() if it.retries is not None}
+        """The limits of the tasks that have one, for jobs that do not carry them. An entry that
+        begins with "timeout" and a tab has a time limit in milliseconds."""
+        terms = [(name, task.terms) for name, task in self.tasks.items()]
+        times = {f"timeout\t{name}": ceil(it.timeout * 1000) for name, it in terms if it.timeout}
+        return {name: it.attempts for name, it in terms if it.attempts} | times
 
     def job_terms(self, job: Job) -> Terms:
         """How :meth:`work` runs a job. One of a schedule or a step may not carry its limits."""
@@ -282,7 +286,13 @@ class Tasks:
 
     def __call__(self, job: Job) -> str | Awaitable[str]:
         """Runs the task that a job names. This is the function of the pool."""
-        name, args, kwargs = read_call(job.payload)
+        try:
+            name, args, kwargs = read_call(job.payload)
+        except Reject:
+            # A task in another language may have a payload of its own.
+            name = job.headers.get(TASK, b"").decode(errors="replace")
+            if not name or name in self.tasks:
+                raise
         if name not in self.tasks:
             known = ", ".join(sorted(self.tasks)) or "none"
             raise CannotRun(f"the pool of {self.name} has no task {name!r}; its tasks: {known}")

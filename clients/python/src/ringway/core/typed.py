@@ -30,6 +30,8 @@ Types = dict[str, Any]
 
 _FOLD = "+fold"
 """Marks the second of two equal times at the end of daylight saving, which ISO 8601 cannot."""
+_UNSET = "unset"
+"""Marks a field of a model that was not set. Its default is there for other languages."""
 _PLAIN = frozenset({str, int, bool, type(None)})
 MISFITS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError, OSError
 
@@ -89,7 +91,10 @@ def read(value: Any, types: object) -> Any:
     for path in sorted(types, key=len, reverse=True):
         try:
             holder, key = _locate(root, path)
-            holder[key] = _read_one(holder[key], types[path])
+            if types[path] == _UNSET and path and isinstance(holder, dict):
+                del holder[key]
+            else:
+                holder[key] = _read_one(holder[key], types[path])
         except (*MISFITS, RecursionError) as why:
             raise ValueError(f"{path or 'the value'} is no {types[path]}: {why}") from None
     return root[""]
@@ -167,7 +172,10 @@ def _write_object(value: Any, path: str, types: Types) -> Any:
     if isinstance(value, Enum):
         return value.value if _has_plain_values(kind) else value.name
     if models.is_model(kind):
-        return models.write(value)
+        form, defaults = models.write(value)
+        for way in defaults:
+            types[path + "".join(step(str(it)) for it in way)] = _UNSET
+        return form
     try:
         fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(value)}
     except AttributeError as error:

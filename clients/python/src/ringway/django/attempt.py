@@ -26,8 +26,8 @@ from django.utils.module_loading import autodiscover_modules
 
 from ringway.core.annotations import Annotations
 from ringway.core.calls import arguments_of, parse_call, task_in, write_result
-from ringway.core.job import ATTEMPTS, CannotRun, Job, Postpone, Reject, Terms
-from ringway.django import declared
+from ringway.core.job import ATTEMPTS, TASK, TIMEOUT, CannotRun, Job, Postpone, Reject, Terms
+from ringway.django import HEADERS, declared
 from ringway.django.backend import RingwayBackend, as_django, errors_of
 from ringway.django.history import (
     HEADER,
@@ -74,9 +74,9 @@ class Worker:
 
     def job_terms(self, job: Job) -> Terms:
         """How ``work()`` runs a job. Each begins in a thread, since receivers may make queries."""
-        task = None if job.has_own_limit else declared.get(task_in(job.payload) or "")
+        task = declared.get(task_in(job.payload) or "")
         if task and isinstance(backend := task.get_backend(), RingwayBackend):
-            return Terms(attempts=backend.attempts_of(task))
+            return Terms(False, backend.attempts_of(task), _timeout_ms(task) / 1000)
         return Terms()
 
     def task_attempts(self) -> dict[str, int]:
@@ -85,9 +85,15 @@ class Worker:
         for task in declared.known():
             if isinstance(backend := task.get_backend(), RingwayBackend):
                 limit = {task.module_path: backend.attempts_of(task)}
+                if timeout_ms := _timeout_ms(task):
+                    limit[f"timeout\t{task.module_path}"] = timeout_ms
                 if (size := size + len(json.dumps(limit))) <= LIMITS_BYTES_MAX:
                     limits |= limit
         return limits
+
+
+def _timeout_ms(task: Any) -> int:
+    return int(getattr(task.func, HEADERS, {}).get(TIMEOUT, 0))
 
 
 class Attempt:
@@ -96,8 +102,14 @@ class Attempt:
     def __init__(self, job: Job, *, owns_connections: bool) -> None:
         self._owns_connections = owns_connections
         """In a unit test, an open transaction is that of the test."""
-        self._job, self._call = job, parse_call(job.payload)
-        path = self._call["task"]
+        try:
+            self._job, self._call = job, parse_call(job.payload)
+            path = self._call["task"]
+        except Reject:
+            # A task in another language may have a payload of its own.
+            path = job.headers.get(TASK, b"").decode(errors="replace")
+            if not path or declared.find(path):
+                raise
         if (task := declared.find(path)) is None:
             raise CannotRun(
                 f"{path!r} is no task of this worker: deploy a worker that has it, or add the"
