@@ -163,7 +163,7 @@ class User:
     def note_dead_letters(self, queue: str) -> None:
         """Notes the messages of a queue of dead letters."""
         for letter in self.insist(lambda: list(self.client.open(queue).browse())):
-            if b'"tick"' in letter.payload:  # it was killed with its worker, and is no case
+            if re.search(b'"(tick|mourn)"', letter.payload):  # no case; its worker was killed
                 continue
             headers = {name: value.decode() for name, value in letter.record.headers}
             ledger.note(
@@ -182,7 +182,7 @@ class Producer:
 
         self.user = user
         self.cases: list[str] = []
-        self.kinds = TASKS + ["novel", "novel"] * arguments.deploys
+        self.kinds = TASKS + ["novel", "novel", "doomed"] * arguments.deploys
         name = user.prefix + "limited"
         options = {"deliveries_max": 0, "dedup": user.patience, **controlled.CONTROLS}
         self.queue = user.insist(partial(user.client.declare, name, **options))
@@ -207,8 +207,9 @@ class Producer:
         ledger.note("asked", case=case, kind=kind, session=None)
         # The delay keeps the job unfinished until the second put, which would be ready at once.
         task = self.app.tasks["novel" if kind == "novel" else "work"]
+        handler = {"on_failure": "mourn"} if kind == "doomed" else {}
         first, second = (
-            partial(task.options(id=case, tenant=tenant, delay=delay).put, case)
+            partial(task.options(id=case, tenant=tenant, delay=delay, **handler).put, case)
             for delay in ("1d", 0)
         )
         job = self.user.insist(partial(first, kind, seconds))

@@ -18,7 +18,7 @@ async def work(case: str, kind: str, seconds: float) -> dict[str, str]:
     attempt = 2 if ledger.mark(case, "open").exists() else 1
     with ledger.run(job, {"case": case, "step": kind, "attempt": attempt, "task": 0}):
         await asyncio.sleep(seconds)
-        if (kind, attempt) == ("replayed", 1):
+        if (kind, attempt) in [("replayed", 1), ("doomed", 1)]:
             raise ringway.Reject(f"{kind} fails for {case}.")
         return {"text": f"{kind}({job.id})"}
 
@@ -26,6 +26,11 @@ async def work(case: str, kind: str, seconds: float) -> dict[str, str]:
 async def novel(case: str, kind: str, seconds: float) -> dict[str, str]:
     """The task that the old version of the application lacks."""
     return await work(case, kind, seconds)
+
+
+def mourn(failed: dict[str, str]) -> None:
+    """Notes the final failure of a job."""
+    ledger.note("mourned", case=failed["id"])
 
 
 def tick() -> None:
@@ -39,6 +44,7 @@ def make(queue: str, **connection: str) -> ringway.Tasks:
     tasks = ringway.Tasks(queue, **connection)
     tasks.task(work)
     tasks.task(tick)
+    tasks.task(mourn)
     if os.environ.get("CHAOS_VERSION") != "1":
         tasks.task(novel, retries=NOVEL_RETRIES)
     return tasks

@@ -49,6 +49,15 @@ def work(job: ringway.Job, case: str, step: str, attempt: int) -> str:
     return f"{step}({text})"
 
 
+def open_queue(client: ringway.Client, name: str) -> ringway.Queue:
+    """The first request of a client does not wait for a server that is away."""
+    while True:
+        try:
+            return client.open(name)
+        except (ConnectionError, TimeoutError, ringway.Draining, ringway.Overloaded):
+            time.sleep(0.2)
+
+
 def main() -> None:
     """Runs the jobs of a queue until SIGTERM."""
     parser = argparse.ArgumentParser()
@@ -58,7 +67,7 @@ def main() -> None:
         parser.add_argument(name, type=int, required=True)
     flags = parser.parse_args()
     with ringway.connect(flags.address, token_file=flags.token_file) as client:
-        queue = client.open(flags.queue)
+        queue = open_queue(client, flags.queue)
         queue.work(handle, flags.n, attempts=flags.deliveries_max, drain=flags.drain)
 
 

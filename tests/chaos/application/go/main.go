@@ -109,6 +109,12 @@ func handleTask(ctx context.Context, job *ringway.Job) error {
 		note("ticked", fields{"id": job.ID(), "sequence": job.Sequence})
 		return nil
 	}
+	if call.Task == "mourn" {
+		failed, err := job.FailedJob()
+		check(err)
+		note("mourned", fields{"case": failed.ID})
+		return nil
+	}
 	if call.Task == "novel" && os.Getenv("CHAOS_VERSION") == "1" {
 		return ringway.Refuse(fmt.Errorf("there is no task %q", call.Task))
 	}
@@ -122,7 +128,7 @@ func handleTask(ctx context.Context, job *ringway.Job) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		if it.Step == "replayed" && it.Attempt == 1 {
+		if it.Step == "doomed" || it.Step == "replayed" && it.Attempt == 1 {
 			return ringway.Reject(failure(it))
 		}
 		job.SetResult(fmt.Appendf(nil, `{"text": "%s(%s)"}`, it.Step, job.ID()))

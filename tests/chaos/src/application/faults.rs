@@ -1,5 +1,6 @@
 //! Causes the faults of pools, workers and queues, and notes every fault in the ledger.
 
+use std::os::unix::process::ExitStatusExt;
 use std::thread;
 use std::time::Duration;
 
@@ -119,14 +120,17 @@ impl Round<'_> {
         };
         for name in names(&self.pools) {
             let index = self.pools.iter().position(|it| it.name == name).expect("it still runs");
-            let pool = self.pools.remove(index);
+            let mut pool = self.pools.remove(index);
             let has_new = names(&self.pools).iter().any(|it| !PoolKind::of(it).is_old);
             let is_old = has_new && chance.pick(&[true, true, false]);
             self.start_pool((user, PoolKind { is_old, ..PoolKind::of(&name) }))?;
-            // A process that is still starting would not handle the signal.
             self.await_subscriptions(user, names(&self.pools).len() + 1)?;
             pool.signal(Signal::TERM)?;
-            self.await_end(pool, self.programs.patience)?;
+            // The subscription of a half-open connection counts too, so it may still be starting.
+            match wait_for(self.programs.patience, || pool.status())? {
+                Some(it) if it.success() || it.signal() == Some(Signal::TERM.as_raw()) => {}
+                status => return Err(format!("{name} has not ended well: {status:?}")),
+            }
         }
         self.note(Blow { fault: Fault::Deploy, since_us, victim: None })?;
         Ok(Some(names(&self.pools).join(" ")))

@@ -35,6 +35,8 @@ pub enum Entry {
     Fired { id: String },
     /// A worker has run the job of a schedule.
     Ticked { id: String, sequence: u64 },
+    /// A worker has run the handler of a task's final failure.
+    Mourned { case: String },
     /// A worker has begun a job.
     Began(Begin),
     /// A worker is about to answer.

@@ -44,6 +44,7 @@ fn check(kind: &str, events: &str, expected: &[&str]) {
                 sequence += 1;
                 continue;
             }
+            "mourned" => json!({"entry": word, "case": case}),
             "refused" => {
                 deliveries += 1;
                 continue;
@@ -134,6 +135,14 @@ fn old_and_frozen_pools_must_pass_their_jobs_on() {
     let done = "ended 1, done plain(shop-1)";
     check("plain", &format!("began 1, frozen, thawed, {done}"), &["Stuck"]);
     check("plain", "began 1, frozen, began 2, ended 2, done plain(shop-1), thawed", &[]);
+}
+
+#[test]
+fn a_final_failure_must_reach_its_handler() {
+    let error = "doomed fails for shop-1.";
+    let failed = format!("began 1, raised 1, failed {error}, dead {error}");
+    check("doomed", &format!("{failed}, mourned"), &[]);
+    check("doomed", &format!("{failed}, kill-server"), &["Unreported"]);
 }
 
 #[test]

@@ -44,6 +44,7 @@ fn expected(case: &Case<'_>) -> Option<Expected> {
         "cancelled" => (Cancelled, "", &[("gated", 1)], None),
         "withdrawn" | "withdrawn-child" => (Cancelled, "", &[], None),
         "unique" => (Done, "unique(@)", &[("unique", 1)], None),
+        "doomed" => (Failed, "doomed fails for @.", &[("doomed", 1)], Some("doomed")),
         "novel" => (Done, "novel(@)", &[("novel", 1)], None),
         "replayed" => (Done, "replayed(@)", &[("replayed", 1), ("replayed", 2)], None),
         "revoked" if case.has_state(Cancelled) => (Cancelled, "", &[("revoked", 1)], None),

@@ -6,7 +6,7 @@ use super::causes::Causes;
 use super::{Case, Ending, Entry, Line, Run, State};
 
 /// The kinds of cases that are tasks with ids in the queue `limited`.
-const KINDS: [&str; 4] = ["unique", "novel", "revoked", "replayed"];
+const KINDS: [&str; 5] = ["unique", "novel", "doomed", "revoked", "replayed"];
 
 /// The limits of `application/controlled.py`.
 const OF_QUEUE: Limit = Limit { interval_us: 100_000, concurrency: 2 };
@@ -50,6 +50,9 @@ fn judge_job(case: &Case<'_>, causes: &Causes<'_>) -> Option<(&'static str, Stri
         return Some(("Duplicate", format!("has one id, and ran as the messages {messages:?}")));
     }
     let (ended_us, ending) = case.ending?;
+    if case.kind == "doomed" && ending.state == State::Failed && !case.is_mourned {
+        return Some(("Unreported", "has failed, and its handler has not run".to_owned()));
+    }
     if case.kind == "novel" && ending.attempts > 1 && !causes.missed_pool(case) {
         return Some(("Wasted", format!("has used {} attempts", ending.attempts)));
     }

@@ -7,7 +7,7 @@
 //! | word | meaning |
 //! |---|---|
 //! | `Lost` | a case has no outcome or has lost it, or the job of a schedule never ran |
-//! | `Unreported` | the error of a job did not reach its caller, its workflow or its dead letter |
+//! | `Unreported` | the error of a job did not reach its caller, workflow, handler or dead letter |
 //! | `Wrong` | an outcome or a dead letter is not the expected one |
 //! | `Unwanted` | a step ran that was cancelled, had timed out, or follows a failed one |
 //! | `Duplicate` | a job ran again without a cause |
@@ -50,6 +50,8 @@ struct Case<'l> {
     runs: Vec<Run<'l>>,
     /// The error of each dead letter, and whether it has a traceback.
     dead: Vec<(&'l str, bool)>,
+    /// Whether the handler of its final failure has run.
+    is_mourned: bool,
 }
 
 /// A run of a job in a worker.
@@ -149,6 +151,7 @@ fn gather(lines: &[Line]) -> Vec<Case<'_>> {
             Entry::Dead { case, error, has_traceback } => {
                 cases.entry(case).or_default().dead.push((error, *has_traceback));
             }
+            Entry::Mourned { case } => cases.entry(case).or_default().is_mourned = true,
             Entry::Ready
             | Entry::Fired { .. }
             | Entry::Ticked { .. }

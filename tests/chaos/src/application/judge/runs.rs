@@ -60,7 +60,8 @@ pub fn judge_sessions(cases: &[Case<'_>], causes: &Causes<'_>) -> Vec<String> {
 }
 
 fn may_be_retried(run: &Run<'_>) -> bool {
-    run.failed && run.begin.deliveries < DELIVERIES_MAX && run.begin.job.step != "rejected"
+    let is_rejected = ["rejected", "doomed"].contains(&&*run.begin.job.step);
+    run.failed && run.begin.deliveries < DELIVERIES_MAX && !is_rejected
 }
 
 fn overlaps(first: &Run<'_>, second: &Run<'_>) -> bool {
