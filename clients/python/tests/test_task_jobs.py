@@ -189,7 +189,9 @@ def test_a_job_carries_its_limits_and_its_handler(app: ringway.Tasks) -> None:
         [b"charge", b"3", b"60000", b"refund"],
         [b"charge", b"3", b"1500", b"other"],
     ]
-    app.queue.set_schedule("rare", charge.payload(DAY), cron="@yearly", attempts=5)
+    app.queue.set_schedule(
+        "rare", charge.payload(DAY), cron="@yearly", attempts=5, on_failure=refund
+    )
     app.queue.run_schedule("rare")
     [scheduled] = app.queue.take(1)
     assert [scheduled.headers[name] for name in names] == [b"charge", b"5", b"60000", b"refund"]

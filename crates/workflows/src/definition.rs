@@ -295,7 +295,7 @@ impl Step {
     fn follow(self, earlier: &[Step]) -> Result<Self, String> {
         let mut timed = self.after_timeout.iter().map(|at| &earlier[*at]);
         if let Some(Step { name, .. }) = timed.find(|it| it.timeout_ms == 0) {
-            return Err(format!("after_timeout: give '{name}' a timeout"));
+            return Err(format!("it follows the timeout of '{name}', so give '{name}' a timeout"));
         }
         let branch = match (self.after_failure.is_empty(), self.after_timeout.is_empty()) {
             (false, false) => {

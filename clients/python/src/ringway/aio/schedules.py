@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds, Text
@@ -12,6 +12,9 @@ from ringway.core.control import Schedule, read_schedule
 from ringway.core.deadline import Timeout
 from ringway.core.flows import encoded
 from ringway.errors import InvalidArgument
+
+if TYPE_CHECKING:
+    from ringway.tasks import Task
 
 
 class Scheduled:
@@ -36,7 +39,7 @@ class Scheduled:
         task: str | None = None,
         attempts: int | None = None,
         time_limit: Seconds | str | None = None,
-        on_failure: str | None = None,
+        on_failure: Task[..., Any, Any] | str | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> Schedule:
         """Creates or replaces a schedule, which puts the payload or starts the workflow with it.
@@ -53,7 +56,7 @@ class Scheduled:
             "ringway-task": task,
             "ringway-attempts": _digits(attempts, arguments.whole, "attempts"),
             "ringway-timeout": _digits(time_limit, arguments.milliseconds, "time_limit"),
-            "ringway-on-failure": on_failure,
+            "ringway-on-failure": getattr(on_failure, "name", on_failure),
         }
         if isinstance(payload, LimitedCall):
             named = {name: value or payload.headers.get(name) for name, value in named.items()}

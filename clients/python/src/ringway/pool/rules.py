@@ -500,9 +500,12 @@ class Pool:
 
     def _stop_handlers(self) -> None:
         self._is_stopping = True
-        for run in list(self._active):
-            if run.stage is Stage.RUNNING:
-                self._runner.stop(run, DRAINED)
+        running = [run for run in self._active if run.stage is Stage.RUNNING]
+        for run in running:
+            self._runner.stop(run, DRAINED)
+        if running:
+            cause = f"{len(running)} still run; a plain function has to look at job.cancelled"
+            self.channel.complain("has cancelled its jobs, and waits for them", cause)
         self._changed(False)
 
     def _end_if_drained(self) -> None:
