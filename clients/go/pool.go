@@ -56,7 +56,7 @@ type pool struct {
 	workers      []worker
 	// idle has the numbers of the workers without a job. A handler runs only with one of them.
 	idle []int
-	// abandoned counts the handlers that still run although their jobs have failed for lack of time.
+	// abandoned counts the handlers that still run although their jobs have timed out.
 	abandoned int
 	// vacated exists if runs wait for a worker, and is closed when one becomes idle.
 	vacated chan struct{}
