@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -134,24 +135,31 @@ for name in ringway.__all__: getattr(ringway, name)
 def test_a_function_cleans_up_when_its_time_is_over(
     address: str, name: str, tmp_path: Path, end: str
 ) -> None:
+    # It reports through a socket, since a busy disk could delay a file for too long.
     code = """
-import pathlib, time
+import socket, time
+notes = socket.socket(type=socket.SOCK_DGRAM)
 def handle(job):
+    test = "127.0.0.1", int(job.payload)
     try:
-        pathlib.Path("begun").touch()
+        notes.sendto(b"begun", test)
         time.sleep(300)
     finally:
-        pathlib.Path("told").touch()
+        notes.sendto(b"told", test)
 """
     limit = ("--deadline", "3s") if end == "deadline" else ("--drain", "0s")
     flags = ("--deliveries-max", "1", *limit, "--python", "tasks:handle")
-    with ringway.connect(address) as client:
+    with ringway.connect(address) as client, socket.socket(type=socket.SOCK_DGRAM) as notes:
+        notes.bind(("127.0.0.1", 0))
+        notes.settimeout(90)
         with working(address, name, tmp_path, code, *flags):
-            call = client.declare(name).call(b"", timeout=120)
-            until((tmp_path / ("told" if end == "deadline" else "begun")).exists, 90)
+            call = client.declare(name).call(str(notes.getsockname()[1]), timeout=120)
+            assert notes.recv(9) == b"begun"
+            if end == "deadline":
+                notes.recv(9, socket.MSG_PEEK)
+        assert notes.recv(9) == b"told"
         with pytest.raises(ringway.JobFailed, match=r"took longer|has ended before the job"):
             call.result()
-    assert (tmp_path / "told").exists()
 
 
 def test_the_time_limit_of_a_task_holds_for_a_job_without_one(
