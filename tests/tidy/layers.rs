@@ -1,4 +1,4 @@
-//! The layers of the shards and of the queues: a module imports only from those below its own.
+//! The layers of shards, queues and clusters: a module imports only from those below its own.
 
 use std::collections::BTreeMap;
 
@@ -36,10 +36,28 @@ const QUEUE_LAYERS: &[&[&str]] = &[
     &["trials"],
 ];
 
+/// Those of clusters. A node knows neither the coordinator nor the threads of its host.
+const CLUSTER_LAYERS: &[&[&str]] = &[
+    &["host"],
+    &["coordinator"],
+    &["group"],
+    &["node"],
+    &["log", "offers"],
+    &["jobs"],
+    &["backup", "refusals"],
+    &["checkpoint"],
+    &["wire", "entries"],
+    &["roster"],
+    &["placement", "planning", "summary", "bindings"],
+    &["limits"],
+];
+
+const CLUSTER: &str = "crates/cluster/src/";
 const QUEUE: &str = "crates/queue/src/";
 /// The methods through which `operations` may reach the layer above.
 const HOOKS: &str = "crates/queue/src/jobs/hooks.rs";
-const CRATES: [(&str, &[&[&str]]); 2] = [("shards/src/", LAYERS), (QUEUE, QUEUE_LAYERS)];
+const CRATES: [(&str, &[&[&str]]); 3] =
+    [("shards/src/", LAYERS), (QUEUE, QUEUE_LAYERS), (CLUSTER, CLUSTER_LAYERS)];
 
 /// The module with the public paths of earlier versions. It may name items of any layer. Another
 /// module may only re-export its own old paths from there.
@@ -118,17 +136,19 @@ pub fn queue_without_io(file: &File) -> Vec<String> {
     complain(file, &file.code(), reaches, "does I/O, or reads a clock".to_owned())
 }
 
-/// Finds `impl Shard` outside of the shard's module.
+/// Finds `impl Shard` and the cluster's `impl Node` outside of their modules.
 pub fn shard_methods(file: &File) -> Vec<String> {
-    if module_of(file).is_none_or(|module| module.first() == Some(&"shard")) {
+    let (name, home) =
+        if file.path.starts_with(CLUSTER) { ("Node", "node") } else { ("Shard", "shard") };
+    if module_of(file).is_none_or(|module| module.first() == Some(&home)) {
         return Vec::new();
     }
     let code = file.code();
     let implements = |line: &&str| {
         let starts = line.trim_start().starts_with("impl") && words(line).any(|it| it == "impl");
-        starts && words(line).any(|word| word == "Shard")
+        starts && words(line).any(|word| word == name)
     };
-    complain(file, &code, implements, "belongs in shard.rs or shard/".to_owned())
+    complain(file, &code, implements, format!("belongs in {home}.rs or {home}/"))
 }
 
 /// Finds code in a file that stands outside of the layers.
@@ -276,6 +296,13 @@ fn methods_of_the_shard_in_other_modules_are_found() {
     for own in ["shards/src/shard.rs", "shards/src/shard/accept.rs"] {
         assert_eq!(shard_methods(&File::new(own, methods)), [""; 0]);
     }
+}
+
+#[test]
+fn a_node_does_not_know_the_coordinator() {
+    let path = |file| format!("{CLUSTER}{file}");
+    shows(layers, &path("node/peers.rs"), "use crate::coordinator::Route;", "use crate::log::Log;");
+    shows(shard_methods, &path("coordinator/moves.rs"), "impl Node {}", "impl Health {}");
 }
 
 #[test]

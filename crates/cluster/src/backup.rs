@@ -10,9 +10,8 @@
 //! The copy is marked as outdated, and that mark names the cut. So the copies of hosts
 //! with different groups can be merged if they belong together.
 
-use crate::checkpoint::{roster_in, start_of};
-use crate::jobs::OUTDATED;
-use crate::log::{damaged, read_entry};
+use crate::checkpoint::{OUTDATED, roster_in, start_of};
+use crate::entries::{damaged, read_entry};
 use crate::roster::Split;
 use crate::wire::{Cut, End};
 use bytes::Buf;

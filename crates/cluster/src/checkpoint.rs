@@ -1,6 +1,6 @@
 //! The checkpoint of a host: the roster, and then the state of each partition in turn.
 
-use crate::log::{Payload, damaged};
+use crate::entries::{Payload, damaged};
 use crate::roster::Roster;
 use crate::wire::{END, OUTLINED, PAYLOADS, Payloads, Piece};
 use bytes::Bytes;
@@ -25,6 +25,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 const START: u64 = FILE_HEADER_BYTES as u64;
+
+/// A file that marks a directory which has lost writes.
+pub(crate) const OUTDATED: &str = "outdated";
 
 /// An open checkpoint. Its files stay while it exists.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 //!
 //! | thread | file | purpose |
 //! |---|---|---|
-//! | `cluster` | `drive`, `network` | runs the node of group 0, and its connections |
+//! | `cluster` | `drive`, `network` | runs the coordinator, and the connections of group 0 |
 //! | `group-N` | `nodes` | does the same for another Raft group of a split cluster |
 //! | `log-sends-N` | `network` | write long messages to these connections |
 //! | `log-writes`, `log-files`, `checkpoints` | `drive` | do the jobs of one node |
@@ -26,10 +26,11 @@ mod threads;
 pub use handshake::Credentials;
 pub use network::loopback_warning;
 
+use crate::coordinator::{Coordinator, Route};
 use crate::limits::{
     DESCRIPTORS_PER_CLIENT, DESCRIPTORS_PER_THREAD, PIECE_BYTES, QUEUED_ENVELOPES_MAX, SENDERS_MAX,
 };
-use crate::node::{Node, NodeConfig, Route};
+use crate::node::NodeConfig;
 use drive::Event;
 use handoffs::Handoffs;
 use planes::Planes;
@@ -99,7 +100,7 @@ pub struct Host {
 struct Handle {
     events: mpsc::Sender<Event>,
     route: watch::Receiver<Route>,
-    /// See [`Node::ailment`].
+    /// See [`Coordinator::ailment`].
     ailment: watch::Receiver<Option<Rejection>>,
     survey: watch::Receiver<Arc<Survey>>,
     cluster: watch::Receiver<ClusterId>,
@@ -142,7 +143,7 @@ impl Host {
         let own_name = address.ip().is_unspecified().then_some(&config.name);
         let advertised =
             plane.advertise.as_ref().or(own_name).map(|name| format!("{name}:{}", address.port()));
-        let node = Node::open(NodeConfig {
+        let coordinator = Coordinator::open(NodeConfig {
             group: 0,
             archive: archive.clone(),
             address: cluster_address.clone(),
@@ -155,9 +156,9 @@ impl Host {
             run: random()[0],
         })?;
         let (events, inbox) = mpsc::channel(QUEUED_ENVELOPES_MAX);
-        let (routes, route) = watch::channel(node.route());
+        let (routes, route) = watch::channel(coordinator.route());
         let (ailments, ailment) = watch::channel(None);
-        let (clusters, cluster) = watch::channel(node.cluster());
+        let (clusters, cluster) = watch::channel(coordinator.node().cluster());
         let (surveys, survey) = watch::channel(Arc::default());
         let (layouts, shard_hosts) = watch::channel(Vec::new());
         let handle = Handle {
@@ -197,8 +198,8 @@ impl Host {
             (handle.clients.clone(), (tunnels.clone(), handoffs, nodes.clone()));
         let front =
             drive::Front { routes, ailments, surveys, clusters, monitor, clients, credentials };
-        let driver = drive::Driver { node, inbox, local, nodes, workers, orders, network };
-        let node = driver.start(front, (listener, others))?;
+        let driver = drive::Driver { inbox, local, nodes, workers, orders, network };
+        let node = driver.start(coordinator, front, (listener, others))?;
         Ok(Self { address, cluster_address, handle, planes, stand_in, tunnels, node })
     }
 

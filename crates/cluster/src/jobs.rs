@@ -2,7 +2,7 @@
 //! heartbeats and hands over the lead even if its disk stalls.
 
 use crate::backup;
-use crate::checkpoint::{Checkpoint, Plan};
+use crate::checkpoint::{Checkpoint, OUTDATED, Plan};
 use crate::limits::{TENDED_STEPS_MAX, TICK, WANTED_RUNS};
 use crate::roster::Roster;
 use crate::wire::{Cut, END, LayoutId, OUTLINED, PAYLOADS, Payloads, Piece};
@@ -26,9 +26,6 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// A file that marks a directory which has lost writes.
-pub(crate) const OUTDATED: &str = "outdated";
 
 /// Work for the disk.
 #[derive(Debug)]

@@ -8,19 +8,25 @@
 //!
 //! | part | purpose |
 //! |---|---|
-//! | [`node`] | makes all decisions; it has no thread, socket or clock |
-//! | [`mod@log`], [`checkpoint`] | what a node stores |
+//! | [`coordinator`] | decides members, placement, layouts and health, with the node of group 0 |
+//! | [`group`] | lets the node of a further group follow the coordinator |
+//! | [`node`] | one host's part in one Raft group; it has no thread, socket or clock |
+//! | [`mod@log`], [`entries`], [`checkpoint`] | what a node stores |
 //! | [`jobs`] | what a node has other threads write to the disk |
 //! | [`roster`], [`wire`] | the members, and what they send each other |
 //! | [`placement`], [`planning`] | which hosts store each group of a split cluster, and why |
 //! | [`offers`], [`summary`] | how one plane begins from the groups of a split cluster |
 //! | `bindings` | which names may be published while one of these groups is absent |
 //! | [`backup`] | how the directories of these groups are copied together |
+//! | `refusals` | what clients are told by a host that does not serve |
 //! | [`host`] | the threads and sockets around a node and its plane |
 
 pub mod backup;
 mod bindings;
 pub mod checkpoint;
+pub mod coordinator;
+pub mod entries;
+pub mod group;
 pub mod host;
 pub mod jobs;
 pub mod limits;
@@ -29,6 +35,7 @@ pub mod node;
 pub mod offers;
 pub mod placement;
 pub mod planning;
+mod refusals;
 pub mod roster;
 pub mod summary;
 pub mod wire;

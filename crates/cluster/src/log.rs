@@ -5,12 +5,9 @@
 
 mod files;
 mod open;
-mod payload;
-
-pub use payload::Payload;
-pub(crate) use payload::{damaged, read_entry};
 
 use crate::checkpoint::Checkpoint;
+use crate::entries::{Payload, damaged};
 use crate::limits::{CACHED_BYTES_MAX, CACHED_DIVISOR, PIECE_BYTES};
 use crate::roster::Roster;
 use crate::wire;

@@ -1,73 +1,51 @@
 //! One host's part in one Raft group: messages, ticks and results go in, and [`Output`] comes out.
 //!
+//! It is driven by the [coordinator](crate::coordinator) in group 0, and by a
+//! [`Group`](crate::group::Group) in the others. It calls neither of them.
+//!
 //! | file | purpose |
 //! |---|---|
 //! | `consensus` | drives Raft's core, and holds messages back until the disk has caught up |
 //! | `standby` | gives committed entries to shards that could take over |
-//! | `layouts` | how the leader decides which hosts lead the partitions |
+//! | `layouts` | how the leader begins and ends the layout of the hosts that lead partitions |
 //! | `leading`, `sharers` | how such a host proposes changes; how the leader appends them |
+//! | `offering` | how a further group offers its partitions for a layout of group 0 |
 //! | `handover` | moves the lead to another host |
 //! | `peers` | what the node knows of other hosts |
-//! | `callers`, `forming` | hosts outside of the cluster; how new hosts find or found one |
+//! | `callers` | hosts outside of the cluster |
 //! | `members` | how the leader adds and removes hosts |
-//! | `upgrades` | when the log may have changes of a newer format |
 //! | `checkpoints`, `transfer` | when checkpoints are written; how a follower gets the leader's |
 //! | `room` | how a follower with a full disk stays able to catch up |
 //! | `mending` | how a host replaces damaged payloads |
-//! | `requests`, `forwarding`, `status` | what operators ask for |
-//! | `splitting` | how group 0 gives its partitions to other groups |
-//! | `groups`, `steering` | what group 0 knows of the host's other nodes; how these follow it |
-//! | `moves`, `hosting` | how the leader moves replicas; how a host creates and deletes its own |
 //! | `pacing`, `dozing` | how fast a new replica gets the backlog; how an idle group saves work |
-//! | `placing`, `gathering` | how the leader lays out the groups; how a host begins such a layout |
-//! | `topics` | how group 0 stores the names that each group may have bound |
-//! | `recovering` | how a cluster or a group continues whose majority is lost |
-//! | `cuts` | how the groups find a common end for a backup |
 
 mod callers;
 mod checkpoints;
 mod consensus;
-mod cuts;
 mod dozing;
-mod forming;
-mod forwarding;
-mod gathering;
-mod groups;
 mod handover;
-mod hosting;
 mod layouts;
 mod leading;
 mod members;
 mod mending;
-mod moves;
+mod offering;
 mod pacing;
 mod peers;
-mod placing;
-mod recovering;
-mod requests;
 mod room;
 mod sharers;
-mod splitting;
 mod standby;
-mod status;
-mod steering;
-mod topics;
 mod transfer;
-mod upgrades;
 
-pub use groups::GroupState;
-pub use status::Route;
-pub use steering::Steer;
-
-use crate::checkpoint::Checkpoint;
-use crate::jobs::{Done, Job, OUTDATED};
-use crate::log::{Log, Payload};
+use crate::checkpoint::{Checkpoint, OUTDATED};
+use crate::entries::Payload;
+use crate::jobs::{Done, Job};
+use crate::log::Log;
 use crate::offers::{Gathering, Offer};
+use crate::refusals;
 use crate::roster::Roster;
-use crate::wire::{Body, Envelope, Layout};
+use crate::wire::{Body, Envelope, Layout, Report};
 use bytes::Bytes;
 use raft::{RawNode, StateRole};
-use ringway_gateway::resources::Resources;
 use ringway_protocol::Rejection;
 use ringway_protocol::greeting::ClusterId;
 use ringway_shards::replication::Proposer;
@@ -77,7 +55,6 @@ use ringway_shards::storage::format::{FileHeader, FileKind};
 use ringway_shards::storage::replicated::CLUSTER;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::task::Waker;
 
 /// What a node is told once.
 #[derive(Clone, Debug)]
@@ -130,14 +107,6 @@ pub struct Output {
     pub jobs: Vec<Job>,
     /// Work for the shards.
     pub orders: Vec<Order>,
-    /// From group 0: further groups whose nodes have to end. [`Done::Closed`] is the answer.
-    pub closes: Vec<u8>,
-    /// From group 0: further groups whose nodes have to be opened, each with the number of all.
-    pub opens: Vec<(u8, u8)>,
-    /// From group 0, for each of these nodes.
-    pub steer: Option<Box<Steer>>,
-    /// From one of them, for group 0. It must arrive after the shards have got the orders.
-    pub state: Option<Box<GroupState>>,
 }
 
 /// Work for the shards. The first two are answered by [`Done::Applied`] with their number.
@@ -160,6 +129,28 @@ pub enum Order {
     Depose,
     /// After the end of a further group's node: drop its partitions from the standby.
     Close(Vec<u16>),
+}
+
+/// What the node of a further group has to know of its host.
+#[derive(Debug, Default)]
+pub(crate) struct Guidance {
+    /// The cluster in which the node may take part; 0 until the coordinator has said so.
+    pub cluster: u64,
+    /// The term in which it may doze.
+    pub watched_term: Option<u64>,
+    /// The bytes of its backlog that a new replica gets in a second.
+    pub move_rate: u64,
+    /// Whether a backup needs the entries of its cut.
+    pub keeps_logs: bool,
+}
+
+/// What may have changed since the owner of a node last asked.
+#[derive(Debug, Default)]
+pub(crate) struct News {
+    /// The state of the node itself.
+    pub of_node: bool,
+    /// The report of any member, or whether it is reachable.
+    pub of_members: bool,
 }
 
 /// One host's part in one Raft group.
@@ -194,9 +185,6 @@ pub struct Node {
     known: leading::Known,
     leading: Option<leading::Leading>,
     layouts: layouts::Layouts,
-    groups: groups::Groups,
-    hosting: hosting::Hosting,
-    steering: steering::Steering,
     pace: pacing::Pace,
     doze: dozing::Doze,
     /// The number of the last report.
@@ -208,19 +196,16 @@ pub struct Node {
     transfers: transfer::Transfers,
     /// The last index of the log when the next entry did not fit on the disk.
     declined_at: Option<u64>,
-    requests: Vec<requests::Pending>,
-    /// The number of the last request that was passed on to the leader.
-    asked: u64,
-    resources: Resources,
+    /// What the coordinator adds to the reports of group 0.
+    of_host: Report,
+    guidance: Guidance,
+    news: News,
     output: Output,
 }
 
 impl Node {
     /// Continues with what the data directory has.
-    ///
-    /// # Errors
-    /// See [`StorageError`].
-    pub fn open(config: NodeConfig) -> Result<Self, StorageError> {
+    pub(crate) fn open(config: NodeConfig) -> Result<Self, StorageError> {
         let folder = config.archive.folder().clone();
         let (log, id) = (Log::open(&config.archive)?, folder.id());
         let roster = log.roster_at(log.state.commit);
@@ -228,15 +213,11 @@ impl Node {
             let why = format!("this is the directory of the Raft group {}", roster.group);
             return Err(StorageError::at(folder.path())(std::io::Error::other(why)));
         }
-        if let Some(split) = &roster.split
-            && config.group == 0
-        {
-            config.archive.require_groups(&roster.replicas_on(id), split.count())?;
-        }
+
         let has_moved = roster.member(id).is_some() && !roster.at(&config.address).contains(&id);
         let is_outdated = folder.path().join(OUTDATED).exists();
         let excluded =
-            is_outdated.then_some(status::OUTDATED).or(has_moved.then_some(status::MOVED));
+            is_outdated.then_some(refusals::OUTDATED).or(has_moved.then_some(refusals::MOVED));
         excluded.iter().for_each(|why| log::error!("{}", why.sentence));
         // Files of records may be left of a first checkpoint that was received in part.
         let is_own = |it: &FileHeader| it.owner != CLUSTER && it.kind != FileKind::Records;
@@ -249,13 +230,9 @@ impl Node {
             known: leading::Known::default(),
             leading: None,
             layouts: layouts::Layouts::default(),
-            groups: groups::Groups::default(),
-            hosting: hosting::Hosting::default(),
-            steering: steering::Steering::default(),
             pace: pacing::Pace::default(),
             doze: dozing::Doze::default(),
             reports: 1,
-            asked: config.run,
             config,
             roster,
             excluded,
@@ -275,46 +252,44 @@ impl Node {
             checkpoints: checkpoints::Checkpoints::default(),
             transfers: transfer::Transfers::default(),
             declined_at: None,
-            requests: Vec::new(),
-            resources: Resources::default(),
+            of_host: Report::default(),
+            guidance: Guidance::default(),
+            news: News::default(),
             output: Output::default(),
         })
     }
 
-    /// Handles a message of another host.
-    pub fn receive(&mut self, envelope: Envelope) {
+    /// Handles a message of another host. Returns its body if that is for the coordinator.
+    pub(crate) fn receive(&mut self, envelope: Envelope) -> Option<Body> {
         if envelope.group != u32::from(self.config.group) || !self.screen(&envelope) {
-            return;
+            return None;
         }
         // An excluded host has to know the others, so that it can refuse a needless recovery.
         let is_report = matches!(envelope.body, Some(Body::Report(_)));
         if !(self.takes_part() || is_report) || !self.admit(&envelope) {
-            return;
+            return None;
         }
-        let Envelope { from, body: Some(body), .. } = envelope else { return };
+        let Envelope { from, body: Some(body), .. } = envelope else { return None };
         match body {
             Body::Raft(message) => self.step(from, message),
             Body::Report(report) => self.receive_report(from, report),
             Body::Piece(piece) => self.receive_piece(from, piece),
             Body::Wanted(wanted) => self.send_wanted(from, wanted),
-            Body::Join(join) => self.add_member(from, join),
-            Body::JoinRefused(why) => self.fail_join(None, &why),
-            Body::Removed(()) => self.exclude(status::REMOVED),
-            Body::Outdated(run) if run == self.config.run => self.exclude(status::OUTDATED),
+            Body::Removed(()) => self.exclude(refusals::REMOVED),
+            Body::Outdated(run) if run == self.config.run => self.exclude(refusals::OUTDATED),
             Body::Outdated(_) | Body::Seek(()) | Body::Standing(_) => {}
             Body::Layout(layout) => self.receive_layout(layout),
             Body::Share(share) => self.receive_share(from, share),
             Body::Receipt(receipt) => self.receive_receipt(receipt),
-            Body::Ask(ask) => self.receive_request(from, ask),
-            Body::Answer(answer) => self.receive_answer(answer),
             Body::Fetch(wanted) => self.output.jobs.push(Job::Lend(from, wanted)),
             Body::Fetched(payloads) => self.receive_payloads(payloads),
-            Body::Facts(facts) => self.receive_facts(from, facts),
+            other => return Some(other),
         }
+        None
     }
 
     /// Handles the result of a job or an order.
-    pub fn done(&mut self, done: Done) {
+    pub(crate) fn done(&mut self, done: Done) {
         match done {
             Done::Written => self.core.mut_store().written(),
             Done::Prepared(file) => {
@@ -323,11 +298,10 @@ impl Node {
                 self.report_now();
             }
             Done::Checkpoint(checkpoint) => self.adopt(checkpoint),
-            Done::Arranged(present, failure) => self.arranged(present, failure),
-            Done::Closed(group) => self.closed(group),
-            Done::Backup(token) => self.note_backup(token),
+            Done::Arranged(..) | Done::Closed(_) | Done::Backup(_) | Done::Gathered(..) => {
+                unreachable!("the coordinator takes the results of its own jobs")
+            }
             Done::Taken(offer) => self.note_taken(offer),
-            Done::Gathered(layout, summary) => self.gathered(layout, summary),
             Done::Read(to, piece) => self.piece_read(to, piece),
             Done::Examined(blocks) => self.examined(blocks),
             Done::Lent(to, payloads) => self.send(to, Body::Fetched(payloads)),
@@ -338,71 +312,66 @@ impl Node {
         }
     }
 
-    /// Lets a [tick](crate::limits::TICK) pass.
-    pub fn tick(&mut self) {
+    /// Lets a [tick](crate::limits::TICK) pass. Returns false if the node dozes through it.
+    pub(crate) fn begin_tick(&mut self) -> bool {
         if self.skips_tick() {
-            return;
+            return false;
         }
         self.now += 1;
         self.core.mut_store().files.tick();
         self.standby.tick(self.now);
         self.tend_files();
-        self.follow_recovery();
-        if self.takes_part() {
-            self.check_layout();
-            self.follow_steer();
-            self.tend_roster();
-            self.append_if_wanted();
-            self.watch_disks();
-            self.watch_layout();
-            self.remind_leader();
-            self.repeat_facts();
-            self.tick_core();
-            self.report_to_peers();
-            self.renew_connections();
-            self.refill_pace();
-            self.repeat_pieces();
-            self.mend();
-            self.form();
-        }
+        true
     }
 
-    /// Does everything that follows from the calls since the last one. The shards wake `waker` when
-    /// they have a proposal.
-    pub fn advance(&mut self, waker: &Waker) -> Output {
+    /// Sends what a node that takes part has to repeat.
+    pub(crate) fn end_tick(&mut self) {
+        self.append_if_wanted();
+        self.remind_leader();
+        self.tick_core();
+        self.report_to_peers();
+        self.renew_connections();
+        self.refill_pace();
+        self.repeat_pieces();
+        self.mend();
+    }
+
+    /// Begins a turn: passes the proposals of the shards to the log of the leader.
+    pub(crate) fn take_proposals(&mut self) {
         self.check_layout();
         self.propose();
         self.append_proposals();
-        self.tend_offer();
-        self.hand_over();
-        self.watch_offers();
-        self.end_layout_if_due();
-        self.split_if_wanted();
-        self.run_core();
-        self.answer_requests();
-        self.store_topics();
+    }
+
+    /// Replicates new entries, and tells the shards which of theirs are committed.
+    pub(crate) fn commit(&mut self) {
         self.run_core();
         self.release_paced();
         self.check_layout();
         self.send_receipts(false);
         self.note_payloads(self.log().state.commit);
-        if self.is_split() {
-            self.tend_split();
-            self.tend_replicas();
-            self.place_groups();
-            self.gather(waker);
-            self.steer_groups();
-        } else {
-            self.feed_standby(waker);
-            self.tell_state();
-        }
-        self.plan_checkpoint();
+    }
+
+    /// Ends a turn.
+    pub(crate) fn take_output(&mut self) -> Output {
         self.wake_if_busy();
         let log = self.core.mut_store();
         let logs_from = log.checkpoint.as_ref().map_or(0, |it| it.state.contents.logs_from);
         log.files.are_fixed = !self.config.archive.can_grow();
         log.files.advance(&log.state, (log.base(), logs_from), &mut self.output.jobs);
         std::mem::take(&mut self.output)
+    }
+
+    pub(crate) fn output(&mut self) -> &mut Output {
+        &mut self.output
+    }
+
+    pub(crate) fn take_news(&mut self) -> News {
+        std::mem::take(&mut self.news)
+    }
+
+    pub(crate) fn guide(&mut self, guidance: Guidance) {
+        self.guidance = guidance;
     }
 
     /// Returns what it was told at its start.
@@ -452,31 +421,58 @@ impl Node {
         self.roster.split.iter().flat_map(|split| split.partitions(self.config.group)).collect()
     }
 
-    /// Begins the next change of the roster that is due.
-    fn tend_roster(&mut self) {
-        self.change_members();
-        self.complete_split();
-        self.raise_format();
-        self.move_replicas();
+    /// Returns the last roster that is committed.
+    pub(crate) fn roster(&self) -> &Roster {
+        &self.roster
     }
 
-    fn id(&self) -> u64 {
+    /// Returns the ticks since the start.
+    pub(crate) fn now(&self) -> u64 {
+        self.now
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.core.raft.term
+    }
+
+    /// Returns the index of the last entry that is committed and stored.
+    pub(crate) fn applied(&self) -> u64 {
+        self.core.raft.raft_log.applied
+    }
+
+    /// Returns the index of the last entry, which the log may not have yet.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.core.raft.raft_log.last_index()
+    }
+
+    pub(crate) fn id(&self) -> u64 {
         self.core.raft.id
     }
 
-    fn log(&self) -> &Log {
+    pub(crate) fn log(&self) -> &Log {
         self.core.store()
     }
 
-    fn takes_part(&self) -> bool {
+    pub(crate) fn takes_part(&self) -> bool {
         self.excluded.is_none() && !self.checkpoints.is_founding && self.is_in_cluster_of_host()
     }
 
-    fn exclude(&mut self, why: Rejection) {
-        if why == status::OUTDATED {
+    /// Returns false until a further group knows that its host is still in the same cluster.
+    pub(crate) fn is_in_cluster_of_host(&self) -> bool {
+        let cluster = self.guidance.cluster;
+        self.config.group == 0 || cluster != 0 && [0, cluster].contains(&self.roster.cluster)
+    }
+
+    /// Returns why this host takes no part in its cluster.
+    pub(crate) fn excluded(&self) -> Option<Rejection> {
+        self.excluded
+    }
+
+    pub(crate) fn exclude(&mut self, why: Rejection) {
+        if why == refusals::OUTDATED {
             self.output.jobs.push(Job::MarkOutdated);
         }
-        (self.excluded, self.steering.is_due) = (Some(why), true);
+        (self.excluded, self.news.of_node) = (Some(why), true);
         self.step_down();
     }
 }

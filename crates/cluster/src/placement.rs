@@ -11,11 +11,6 @@
 //!
 //! Raft relies on no member forgetting its votes. So a group that returns to a host gets a new id.
 
-use crate::limits::MOVE_BYTES_PER_SECOND;
-use crate::roster::{Member, Roster, Split};
-use ringway_shards::storage::groups::Replicas;
-use std::borrow::Cow;
-
 /// The hosts of one group.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Placement {
@@ -86,14 +81,6 @@ impl Placement {
         staying.clone().map(|replica| replica.host).filter(|host| !is_replaced(host)).collect()
     }
 
-    /// Returns true if the group has these members when it has followed.
-    pub fn is_followed_by(&self, group: &Roster) -> bool {
-        self.replicas.iter().all(|Replica { id, is_leaving, .. }| match is_leaving {
-            true => group.removed.contains(id),
-            false => group.member(*id).is_some_and(|member| member.is_voter),
-        })
-    }
-
     /// Takes the next step after the group has followed.
     pub fn advance(&mut self) {
         self.replicas.retain(|replica| !replica.is_leaving);
@@ -102,51 +89,5 @@ impl Placement {
             let is_leaving = replaced.contains(&replica.host);
             *replica = Replica { is_leaving, ..Replica::founder(replica.id, replica.host) };
         }
-    }
-}
-
-impl Split {
-    /// Returns the rate at which a new replica gets the backlog of its group.
-    pub fn move_rate(&self) -> u64 {
-        Some(self.move_bytes_per_second).filter(|rate| *rate > 0).unwrap_or(MOVE_BYTES_PER_SECOND)
-    }
-}
-
-impl Roster {
-    /// Returns the placements from group 1 on; none unless the cluster is split and has format 11.
-    pub fn placements(&self) -> &[Placement] {
-        self.split.as_ref().map_or(&[], |split| &split.placements)
-    }
-
-    /// Returns the placement of a group. In format 10, each member has each group.
-    pub fn placement(&self, group: u8) -> Cow<'_, Placement> {
-        self.placements().get(usize::from(group - 1)).map(Cow::Borrowed).unwrap_or_else(|| {
-            let of = |&Member { id, is_voter, is_leaving, .. }| Replica {
-                is_voter,
-                is_leaving,
-                ..Replica::founder(id, id)
-            };
-            let removed = |id: &u64| Replica { is_leaving: true, ..Replica::founder(*id, *id) };
-            let replicas = self.members.iter().map(of).chain(self.removed.iter().map(removed));
-            Cow::Owned(Placement { replicas: replicas.collect(), ..Placement::default() })
-        })
-    }
-
-    /// Returns the replicas that a host has.
-    pub fn replicas_on(&self, host: u64) -> Replicas {
-        let groups = 1..=self.split.as_ref().map_or(0, Split::count);
-        groups.filter_map(|group| Some((group, self.placement(group).on(host)?.id))).collect()
-    }
-
-    /// Returns the id of the cluster that the roster of a group has.
-    pub fn cluster_of(&self, group: u8) -> u64 {
-        let placement = self.placements().get(usize::from(group - 1));
-        placement.map(|it| it.cluster).filter(|cluster| *cluster != 0).unwrap_or(self.cluster)
-    }
-
-    /// Returns a replica as a new member of its group.
-    pub fn member_for(&self, &Replica { id, host, .. }: &Replica) -> Option<Member> {
-        let address = self.member(host)?.address.clone();
-        Some(Member { id, address, host: if host == id { 0 } else { host }, ..Member::default() })
     }
 }

@@ -3,9 +3,12 @@
 //! Each change is an entry of the Raft log with the whole new roster. It adds, promotes or removes
 //! at most one member, so a majority of the old voters and one of the new always overlap.
 
-use crate::placement::Placement;
+use crate::limits::MOVE_BYTES_PER_SECOND;
+use crate::placement::{Placement, Replica};
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 use ringway_shards::storage::format::{GROUPS_VERSION, JOBS_VERSION};
+use ringway_shards::storage::groups::Replicas;
+use std::borrow::Cow;
 
 /// A cluster. The default is that of a host which is no member.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -77,6 +80,11 @@ impl Split {
         self.groups.iter().copied().max().unwrap_or(0)
     }
 
+    /// Returns the rate at which a new replica gets the backlog of its group.
+    pub fn move_rate(&self) -> u64 {
+        Some(self.move_bytes_per_second).filter(|rate| *rate > 0).unwrap_or(MOVE_BYTES_PER_SECOND)
+    }
+
     /// Returns the partitions of a group.
     pub fn partitions(&self, group: u8) -> impl Iterator<Item = u16> {
         (0..).zip(&self.groups).filter(move |(_, of)| **of == group).map(|(partition, _)| partition)
@@ -138,6 +146,51 @@ impl Roster {
     /// Returns true if a member may be unable to read the changes of job control.
     pub fn has_old_readers(&self) -> bool {
         self.format < JOBS_VERSION.into()
+    }
+
+    /// Returns the placements from group 1 on; none unless the cluster is split and has format 11.
+    pub fn placements(&self) -> &[Placement] {
+        self.split.as_ref().map_or(&[], |split| &split.placements)
+    }
+
+    /// Returns the placement of a group. In format 10, each member has each group.
+    pub fn placement(&self, group: u8) -> Cow<'_, Placement> {
+        self.placements().get(usize::from(group - 1)).map(Cow::Borrowed).unwrap_or_else(|| {
+            let of = |&Member { id, is_voter, is_leaving, .. }| Replica {
+                is_voter,
+                is_leaving,
+                ..Replica::founder(id, id)
+            };
+            let removed = |id: &u64| Replica { is_leaving: true, ..Replica::founder(*id, *id) };
+            let replicas = self.members.iter().map(of).chain(self.removed.iter().map(removed));
+            Cow::Owned(Placement { replicas: replicas.collect(), ..Placement::default() })
+        })
+    }
+
+    /// Returns the replicas that a host has.
+    pub fn replicas_on(&self, host: u64) -> Replicas {
+        let groups = 1..=self.split.as_ref().map_or(0, Split::count);
+        groups.filter_map(|group| Some((group, self.placement(group).on(host)?.id))).collect()
+    }
+
+    /// Returns the id of the cluster that the roster of a group has.
+    pub fn cluster_of(&self, group: u8) -> u64 {
+        let placement = self.placements().get(usize::from(group - 1));
+        placement.map(|it| it.cluster).filter(|cluster| *cluster != 0).unwrap_or(self.cluster)
+    }
+
+    /// Returns a replica as a new member of its group.
+    pub fn member_for(&self, &Replica { id, host, .. }: &Replica) -> Option<Member> {
+        let address = self.member(host)?.address.clone();
+        Some(Member { id, address, host: if host == id { 0 } else { host }, ..Member::default() })
+    }
+
+    /// Returns true if these are the members of a group that has followed its placement.
+    pub fn follows(&self, placement: &Placement) -> bool {
+        placement.replicas.iter().all(|Replica { id, is_leaving, .. }| match is_leaving {
+            true => self.removed.contains(id),
+            false => self.member(*id).is_some_and(|member| member.is_voter),
+        })
     }
 
     /// Returns the first roster of a group, which is the same on all hosts whenever they make it.

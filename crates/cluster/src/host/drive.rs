@@ -4,9 +4,11 @@ use super::handshake::Credentials;
 use super::network::{Network, Others};
 use super::nodes::Nodes;
 use super::{runtime, spawn, without_blocking};
+use crate::coordinator::{Coordinator, ForGroups, Route};
+use crate::group::{Group, GroupState, Steer};
 use crate::jobs::{Done, Job, Worker};
 use crate::limits::TICK;
-use crate::node::{GroupState, Node, Order, Output, Route, Steer};
+use crate::node::{Node, Order, Output};
 use crate::wire::{Envelope, LayoutId};
 use ringway_gateway::cluster::{Answer, Request, Survey};
 use ringway_gateway::resources::Monitor;
@@ -43,9 +45,8 @@ pub enum Event {
     Stop,
 }
 
-/// A node with its inputs and outputs.
+/// The inputs and outputs of a node.
 pub struct Driver {
-    pub node: Node,
     /// What other hosts and the workers send, and what the other nodes and the shards do.
     pub inbox: mpsc::Receiver<Event>,
     pub local: mpsc::UnboundedReceiver<Event>,
@@ -55,7 +56,7 @@ pub struct Driver {
     pub network: Network,
 }
 
-/// What the node of group 0 tells the rest of its host.
+/// What the coordinator tells the rest of its host.
 pub struct Front {
     pub routes: watch::Sender<Route>,
     pub ailments: watch::Sender<Option<Rejection>>,
@@ -70,6 +71,7 @@ impl Driver {
     /// Starts the thread of group 0, which ends when the node has stopped.
     pub fn start(
         mut self,
+        mut coordinator: Coordinator,
         mut front: Front,
         (listener, others): (Listener, Others),
     ) -> io::Result<JoinHandle<()>> {
@@ -78,7 +80,8 @@ impl Driver {
             let outcome = runtime.block_on(async {
                 self.network.accept(without_blocking(&listener)?, others);
                 let mut ticks = ticks();
-                poll_fn(|context| self.turn(context, &mut ticks, &mut front)).await
+                poll_fn(|context| self.turn(&mut coordinator, context, &mut ticks, &mut front))
+                    .await
             });
             // The lookup of a name must not delay the end.
             runtime.shutdown_background();
@@ -88,7 +91,7 @@ impl Driver {
 
     /// Runs the node of a further group until it is closed, and returns its partitions. When the
     /// process stops, others may need its vote up to the end.
-    pub fn run_group(mut self) -> io::Result<Vec<u16>> {
+    pub fn run_group(mut self, mut group: Group) -> io::Result<Vec<u16>> {
         let runtime = runtime()?;
         runtime.block_on(async {
             let (mut ticked_at, mut due) = (Instant::now(), 1);
@@ -96,13 +99,11 @@ impl Driver {
             poll_fn(|context| {
                 let (now, elapsed) = (Instant::now(), ticked_at.elapsed());
                 let ticks = (elapsed.as_nanos() / TICK.as_nanos()) as u32;
-                (0..ticks.min(due)).for_each(|_| self.node.tick());
+                (0..ticks.min(due)).for_each(|_| group.tick());
                 // A process that was stopped must hear of the leader before it asks for votes.
                 ticked_at = if ticks > due { now } else { ticked_at + TICK * ticks };
-                self.take_events(context);
-                let output = self.node.advance(context.waker());
-                self.pass_on(output);
-                due = self.node.ticks_to_sleep() as u32;
+                self.turn_of_group(&mut group, context);
+                due = group.node().ticks_to_sleep() as u32;
                 if timer.deadline() != ticked_at + TICK * due {
                     timer.as_mut().reset(ticked_at + TICK * due);
                 }
@@ -114,67 +115,81 @@ impl Driver {
             .await;
         });
         runtime.shutdown_background();
-        Ok(self.node.partitions())
+        Ok(group.node().partitions())
     }
 
     fn turn(
         &mut self,
+        coordinator: &mut Coordinator,
         context: &mut Context<'_>,
         ticks: &mut Interval,
         front: &mut Front,
     ) -> Poll<io::Result<()>> {
         while ticks.poll_tick(context).is_ready() {
-            self.node.tick();
-            self.node.fallen_silent().for_each(|host| front.clients.end_tunnels_of(host));
-            if self.node.is_survey_due() {
-                front.surveys.send_replace(Arc::new(self.node.survey(front.monitor.read())));
+            coordinator.tick();
+            coordinator.node().fallen_silent().for_each(|host| front.clients.end_tunnels_of(host));
+            if coordinator.is_survey_due() {
+                front.surveys.send_replace(Arc::new(coordinator.survey(front.monitor.read())));
             }
         }
-        self.take_events(context);
+        while let Some(event) = self.next_event(context) {
+            match event {
+                Event::Received(envelope) => coordinator.receive(*envelope),
+                Event::Unreachable(address, why) => coordinator.unreachable(&address, &why),
+                Event::Lost(layout, id) => coordinator.lost(layout, id),
+                Event::Done(done) => coordinator.done(done),
+                Event::Ask(request, reply) => coordinator.ask(request, reply),
+                Event::Group(state) => coordinator.note_group(*state),
+                Event::Stop => coordinator.stop(),
+                other => unreachable!("{other:?} is for a further group"),
+            }
+        }
         // A client that connects after the answer to `init` or `recover` must not be refused.
-        front.publish_route(&mut self.node);
-        let output = self.node.advance(context.waker());
+        front.publish_route(coordinator);
+        let (output, ForGroups { closes, opens, steer }) = coordinator.advance(context.waker());
+        let node = coordinator.node();
         // Shards name the cluster as soon as they lead.
-        if *front.clusters.borrow() != self.node.cluster() {
-            front.clusters.send_replace(self.node.cluster());
+        if *front.clusters.borrow() != node.cluster() {
+            front.clusters.send_replace(node.cluster());
         }
-        output.closes.iter().for_each(|group| self.nodes.close(*group));
-        for group in &output.opens {
-            self.nodes.open(*group, (self.node.config(), &front.credentials), &self.orders)?;
+        closes.into_iter().for_each(|group| self.nodes.close(group));
+        for group in opens {
+            self.nodes.open(group, (node.config(), &front.credentials), &self.orders)?;
         }
-        self.pass_on(output);
-        front.publish_route(&mut self.node);
-        if self.node.has_stopped() { Poll::Ready(Ok(())) } else { Poll::Pending }
+        self.pass_on(node, output);
+        if let Some(steer) = steer {
+            let groups = self.nodes.groups().into_iter();
+            groups.for_each(|group| self.nodes.tell(group, Event::Steer(steer.clone())));
+        }
+        front.publish_route(coordinator);
+        if coordinator.has_stopped() { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
-    fn take_events(&mut self, context: &mut Context<'_>) {
-        // Tokio ends these loops after 128 events.
-        while let Poll::Ready(Some(event)) = self.local.poll_recv(context) {
-            self.handle(event);
-        }
-        while let Poll::Ready(Some(event)) = self.inbox.poll_recv(context) {
-            self.handle(event);
-        }
+    /// Returns the next event for the node. Tokio gives none after 128 in a turn.
+    fn next_event(&mut self, context: &mut Context<'_>) -> Option<Event> {
+        let ready = |event| if let Poll::Ready(event) = event { event } else { None };
+        ready(self.local.poll_recv(context)).or_else(|| ready(self.inbox.poll_recv(context)))
     }
 
-    fn handle(&mut self, event: Event) {
-        let node = &mut self.node;
-        match event {
-            Event::Received(envelope) => node.receive(*envelope),
-            Event::Unreachable(address, why) => node.unreachable(&address, &why),
-            Event::Lost(layout, id) => node.lost(layout, id),
-            Event::Done(done) => node.done(done),
-            Event::Ask(request, reply) => node.ask(request, reply),
-            Event::Group(state) => node.note_group(*state),
-            Event::Steer(steer) => node.steer(*steer),
-            Event::Accepted(socket, handshake) => self.network.take_on(socket, handshake),
-            Event::Stop => node.stop(),
+    fn turn_of_group(&mut self, group: &mut Group, context: &mut Context<'_>) {
+        while let Some(event) = self.next_event(context) {
+            match event {
+                Event::Received(envelope) => group.receive(*envelope),
+                Event::Unreachable(address, why) => group.unreachable(&address, &why),
+                Event::Done(done) => group.done(done),
+                Event::Steer(steer) => group.steer(*steer),
+                Event::Accepted(socket, handshake) => self.network.take_on(socket, handshake),
+                other => unreachable!("{other:?} is for the coordinator"),
+            }
         }
+        let (output, state) = group.advance(context.waker());
+        self.pass_on(group.node(), output);
+        state.into_iter().for_each(|state| self.nodes.tell(0, Event::Group(state)));
     }
 
-    fn pass_on(&mut self, Output { envelopes, renewals, jobs, orders, steer, state, .. }: Output) {
+    fn pass_on(&mut self, node: &Node, Output { envelopes, renewals, jobs, orders }: Output) {
         renewals.iter().for_each(|address| self.network.renew(address));
-        let sends_entries = self.node.is_leader() && !envelopes.is_empty();
+        let sends_entries = node.is_leader() && !envelopes.is_empty();
         self.network.send(envelopes);
         // These threads end only after this one.
         for job in jobs {
@@ -186,13 +201,8 @@ impl Driver {
                 _ = self.workers[job.worker()].send(job);
             }
         }
-        let group = self.node.config().group;
+        let group = node.config().group;
         orders.into_iter().for_each(|order| _ = self.orders.send((group, order)));
-        state.into_iter().for_each(|state| self.nodes.tell(0, Event::Group(state)));
-        if let Some(steer) = steer {
-            let groups = self.nodes.groups().into_iter();
-            groups.for_each(|group| self.nodes.tell(group, Event::Steer(steer.clone())));
-        }
     }
 }
 
@@ -204,9 +214,9 @@ fn ticks() -> Interval {
 }
 
 impl Front {
-    fn publish_route(&mut self, node: &mut Node) {
-        let route = node.route();
-        let ailment = node.ailment().filter(|_| matches!(route, Route::Leader(_)));
+    fn publish_route(&mut self, coordinator: &mut Coordinator) {
+        let (route, node) = (coordinator.route(), coordinator.node());
+        let ailment = coordinator.ailment().filter(|_| matches!(route, Route::Leader(_)));
         if *self.ailments.borrow() != ailment {
             self.ailments.send_replace(ailment);
         }
@@ -221,7 +231,7 @@ impl Front {
                 Route::Refuse(_) if node.is_forming() => {}
                 Route::Refuse(why) => log::error!("{}", why.sentence),
             }
-            self.surveys.send_replace(Arc::new(node.survey(self.monitor.read())));
+            self.surveys.send_replace(Arc::new(coordinator.survey(self.monitor.read())));
             self.routes.send_replace(route);
         }
     }

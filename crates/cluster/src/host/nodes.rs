@@ -4,9 +4,10 @@ use super::drive::{Driver, Event, start_workers};
 use super::handshake::Credentials;
 use super::network::Network;
 use super::spawn;
+use crate::group::Group;
 use crate::jobs::Done;
 use crate::limits::QUEUED_ENVELOPES_MAX;
-use crate::node::{Node, NodeConfig, Order};
+use crate::node::{NodeConfig, Order};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
@@ -57,9 +58,9 @@ impl Nodes {
             let (events, inbox) = mpsc::channel(QUEUED_ENVELOPES_MAX);
             let (workers, threads) = start_workers(&config.archive, &events)?;
             let (node, network) =
-                (Node::open(config)?, Network::new(credentials, (group, events), 0));
+                (Group::open(config)?, Network::new(credentials, (group, events), 0));
             let partitions =
-                Driver { node, inbox, local, nodes, workers, orders, network }.run_group()?;
+                Driver { inbox, local, nodes, workers, orders, network }.run_group(node)?;
             // A worker that fails ends the process, and the other thread ends only with it.
             threads.into_iter().for_each(|thread| _ = thread.join());
             let _ = to_planes.send((group, Order::Close(partitions)));

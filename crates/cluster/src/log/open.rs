@@ -1,8 +1,9 @@
 //! Reads the log from the data directory at the start.
 
 use super::files::{Files, Used};
-use super::{Log, Slot, damaged, read_entry};
+use super::{Log, Slot};
 use crate::checkpoint::Checkpoint;
+use crate::entries::{damaged, read_entry};
 use crate::roster::Roster;
 use bytes::Buf;
 use prost::Message;

@@ -4,8 +4,9 @@
 //! calling its address. Such calls prevent `init`. If a second cluster was founded anyway, they
 //! stop the host that both clusters count as a member.
 
-use super::{Node, status};
+use super::Node;
 use crate::limits::{CALLERS_MAX, SILENT_TICKS};
+use crate::refusals;
 use crate::wire::{Body, Envelope, Standing};
 use std::collections::BTreeMap;
 
@@ -75,19 +76,19 @@ impl Node {
     }
 
     /// Returns the hosts that were heard in the last seconds, with their addresses.
-    pub(super) fn recent_callers(&self) -> impl Iterator<Item = (&String, &Caller)> {
+    pub(crate) fn recent_callers(&self) -> impl Iterator<Item = (&String, &Caller)> {
         self.callers.all.iter().filter(|(_, it)| self.now - it.heard_at < SILENT_TICKS)
     }
 
     /// Returns the id and the recent answer of the host with an address in lower case.
-    pub(super) fn answer_of(&self, address: &str) -> Option<(u64, &Standing)> {
+    pub(crate) fn answer_of(&self, address: &str) -> Option<(u64, &Standing)> {
         let caller = self.callers.all.get(address)?;
         let (standing, at) = caller.answer.as_ref()?;
         (self.now - at < SILENT_TICKS).then_some((caller.id, standing))
     }
 
     /// Returns the address of a host whose cluster has a member at the address of this one.
-    pub(super) fn earlier_cluster(&self) -> Option<&String> {
+    pub(crate) fn earlier_cluster(&self) -> Option<&String> {
         self.recent_callers().find(|(_, it)| it.misses_member).map(|(address, _)| address)
     }
 
@@ -99,13 +100,13 @@ impl Node {
     }
 
     /// Connects again, now and then, to a host that does not answer.
-    pub(super) fn renew_if_unanswered(&mut self, address: &str) {
+    pub(crate) fn renew_if_unanswered(&mut self, address: &str) {
         if self.now % SILENT_TICKS == 1 && self.now > 1 && self.answer_of(address).is_none() {
             self.output.renewals.push(address.to_owned());
         }
     }
 
-    pub(super) fn warn_once(&mut self, warning: String) {
+    pub(crate) fn warn_once(&mut self, warning: String) {
         if self.callers.warning != warning {
             log::warn!("{warning}");
             self.callers.warning = warning;
@@ -165,7 +166,7 @@ impl Node {
                     "there are two clusters: this host is in {own:016x}, and {address} leads \
                      {cluster:016x}, which has a member at this address too"
                 );
-                self.exclude(status::CLAIMED);
+                self.exclude(refusals::CLAIMED);
             }
             Body::Report(_) => self.send_to(address.clone(), from, Body::Standing(self.standing())),
             Body::Standing(_) if !self.roster.at(address).is_empty() => self.warn_once(format!(
@@ -174,5 +175,26 @@ impl Node {
             )),
             _ => {}
         }
+    }
+
+    /// Returns true while this host looks for a cluster by itself.
+    pub fn is_forming(&self) -> bool {
+        !self.config.hosts.is_empty() && self.roster.cluster == 0
+    }
+
+    /// Returns the answer to a host that is forming.
+    pub(crate) fn standing(&self) -> Standing {
+        Standing {
+            hosts: self.config.hosts.clone(),
+            has_own_queues: self.has_own_queues,
+            is_invited: self.invitation().is_some() || self.checkpoints.is_founding,
+            has_leader: self.leader().is_some(),
+            format: self.config.format,
+        }
+    }
+
+    /// Returns true if the directory has queues that were stored without a cluster.
+    pub(crate) fn has_own_queues(&self) -> bool {
+        self.has_own_queues
     }
 }

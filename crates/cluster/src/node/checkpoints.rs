@@ -1,9 +1,10 @@
 //! Decides when a checkpoint is written, and lets the log continue after it.
 
-use super::{Node, status};
-use crate::checkpoint::{Checkpoint, Plan};
-use crate::jobs::{Job, OUTDATED};
+use super::Node;
+use crate::checkpoint::{Checkpoint, OUTDATED, Plan};
+use crate::jobs::Job;
 use crate::limits::{CHECKPOINT_ENTRIES, CHECKPOINT_ROSTERS, REPEAT_TICKS, TICK, UPKEEP_TICKS};
+use crate::refusals;
 use crate::roster::{Member, Roster};
 use raft::Storage;
 use raft::eraftpb::Entry;
@@ -34,11 +35,11 @@ impl Checkpoints {
 
 impl Node {
     /// Begins a checkpoint if the full log files have become large, or if it frees files.
-    pub(super) fn plan_checkpoint(&mut self) {
+    pub(crate) fn plan_checkpoint(&mut self) {
         let Checkpoints { busy_since: None, due, checked_at, .. } = self.checkpoints else {
             return;
         };
-        if due > self.now || checked_at == self.now || self.awaits_groups() {
+        if due > self.now || checked_at == self.now {
             return;
         }
         self.checkpoints.checked_at = self.now;
@@ -65,7 +66,7 @@ impl Node {
         let unneeded = self.unneeded().min(self.copied_by_absent(is_idle));
         let index = if self.is_disk_full() || is_overdue {
             self.core.raft.raft_log.applied
-        } else if unneeded >= newest && !self.steering.steer.keeps_logs {
+        } else if unneeded >= newest && !self.guidance.keeps_logs {
             unneeded
         } else {
             return;
@@ -117,25 +118,24 @@ impl Node {
     pub(super) fn tend_files(&mut self) {
         if self.now.is_multiple_of(UPKEEP_TICKS) && !self.is_dozing() {
             self.output.jobs.push(Job::Upkeep(1));
-            self.output.jobs.extend(self.is_split().then_some(Job::Backup(None)));
         }
         let has_copies = self.roster.voters().any(|voter| voter.id != self.id());
         self.config.archive.set_has_copies(has_copies);
     }
 
     /// Begins a new cluster with all queues of this host, which is one of the voters.
-    pub(super) fn found_cluster(&mut self, voters: Vec<Member>) {
+    pub(crate) fn found_cluster(&mut self, voters: Vec<Member>) {
         self.found_with(self.next_roster(self.new_id(0), voters));
     }
 
     /// Returns an id that no other host, tick or number gives.
-    pub(super) fn new_id(&self, number: usize) -> u64 {
+    pub(crate) fn new_id(&self, number: usize) -> u64 {
         let bytes = [self.now, number as u64].map(u64::to_le_bytes);
         xxh3_64_with_seed(bytes.as_flattened(), self.config.run).max(1)
     }
 
     /// Returns the roster of a new cluster with the queues of this node.
-    pub(super) fn next_roster(&self, cluster: u64, voters: Vec<Member>) -> Roster {
+    pub(crate) fn next_roster(&self, cluster: u64, voters: Vec<Member>) -> Roster {
         let (folder, log) = (self.config.archive.folder(), self.log());
         let of_folder = Roster {
             seed: folder.seed(),
@@ -155,12 +155,40 @@ impl Node {
     }
 
     /// Begins the first checkpoint of a new cluster.
-    pub(super) fn found_with(&mut self, roster: Roster) {
+    pub(crate) fn found_with(&mut self, roster: Roster) {
         // It also keeps the entries that are not known to be committed.
         self.note_payloads(self.log().last());
         let log = self.log();
         self.begin_checkpoint((log.last() + 1, log.state.term as u32 + 1), roster, false);
         self.checkpoints.is_founding = true;
+    }
+
+    pub(crate) fn write_checkpoint_at(&mut self, index: u64) {
+        if self.log().noted() >= index {
+            let term = self.log().term(index).expect("the entry is after the checkpoint") as u32;
+            self.begin_checkpoint((index, term), self.log().roster_at(index), false);
+        }
+    }
+
+    /// Returns true while the first checkpoint of a new cluster is being written.
+    pub(crate) fn is_founding(&self) -> bool {
+        self.checkpoints.is_founding
+    }
+
+    /// Returns true if no checkpoint is being written, and none has just failed.
+    pub(crate) fn may_checkpoint(&self) -> bool {
+        self.checkpoints.is_idle(self.now)
+    }
+
+    /// Returns true if the worker for checkpoints has a job.
+    pub(crate) fn is_checkpointing(&self) -> bool {
+        self.checkpoints.busy_since.is_some()
+    }
+
+    /// Keeps the current checkpoint while a job of the coordinator reads it, or ends that.
+    pub(crate) fn hold_checkpoint(&mut self, holds: bool) {
+        self.checkpoints.busy_since = holds.then_some(self.now);
+        self.transfers.receiving.take_if(|_| holds);
     }
 
     pub(super) fn begin_checkpoint(
@@ -201,7 +229,7 @@ impl Node {
                 // Attempts on a full disk get a fifth of the time.
                 let took = busy_since.map_or(0, |since| self.now - since);
                 self.checkpoints.due = self.now + REPEAT_TICKS + 4 * took;
-                return self.fail_founding(&error);
+                return;
             }
         };
         self.run_core();
@@ -213,7 +241,7 @@ impl Node {
         self.standby.note_checkpoint(self.log().base());
         receiving.into_iter().for_each(|receiving| self.end_transfer(receiving));
         if is_founding {
-            if self.excluded.take() == Some(status::OUTDATED) {
+            if self.excluded.take() == Some(refusals::OUTDATED) {
                 self.output
                     .jobs
                     .push(Job::Delete(self.config.archive.folder().path().join(OUTDATED)));

@@ -1,9 +1,10 @@
 //! Drives Raft's core. A vote or an answer to an append promises that something is stored, so it
 //! is held back until the write is synced. A leader sends entries while it writes them itself.
 
-use super::{Node, status};
+use super::Node;
 use crate::limits::{APPEND_BYTES, APPENDS_IN_FLIGHT_MAX, ELECTION_TICKS, MAJORITY_TICKS};
 use crate::log::Log;
+use crate::refusals;
 use crate::wire::{Body, Raft};
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{Config, INVALID_ID, RawNode};
@@ -57,7 +58,7 @@ impl Node {
             MessageType::MsgHeartbeat
                 if message.term >= raft.term && message.commit > raft.raft_log.last_index() =>
             {
-                self.exclude(status::OUTDATED);
+                self.exclude(refusals::OUTDATED);
             }
             MessageType::MsgAppend if self.log().files.room() == 0 => {}
             // Each would let the core add another append.
@@ -92,8 +93,31 @@ impl Node {
         }
     }
 
-    pub(super) fn step_down(&mut self) {
+    pub(crate) fn step_down(&mut self) {
         self.core.raft.become_follower(self.core.raft.term, INVALID_ID);
+    }
+
+    /// Asks for votes without waiting for the timeout of an election, if this node may.
+    pub(crate) fn campaign(&mut self) {
+        if self.core.raft.promotable() && self.takes_part() {
+            self.core.campaign().expect("this node is a voter");
+        }
+    }
+
+    /// Tells the followers the commit index now, not with the next heartbeat.
+    pub(crate) fn ping(&mut self) {
+        self.core.ping();
+        self.run_core();
+    }
+
+    /// Returns for how many ticks this node has known no leader.
+    pub(crate) fn ticks_without_leader(&self) -> u64 {
+        self.now - self.led_at
+    }
+
+    /// Returns how many ticks ago another host last sent something as the leader.
+    pub(crate) fn silence_of_leader(&self) -> u64 {
+        self.now - self.followed_at
     }
 
     /// Appends entries to the log of the leader.
@@ -113,7 +137,7 @@ impl Node {
     }
 
     /// Does what the core asks for, until it has nothing left.
-    pub(super) fn run_core(&mut self) {
+    pub(crate) fn run_core(&mut self) {
         loop {
             // Entries that replace others are stored before earlier writes count as synced.
             if self.core.has_ready() {

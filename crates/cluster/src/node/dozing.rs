@@ -43,7 +43,7 @@ impl Node {
         let every = if is_settled { UPKEEP_TICKS * DOZING_TICKS } else { UPKEEP_TICKS };
         if ticks.is_multiple_of(every) {
             self.output.jobs.push(Job::Upkeep(every / UPKEEP_TICKS));
-            self.steering.is_due |= ticks.is_multiple_of(DOZING_TICKS);
+            self.news.of_node |= ticks.is_multiple_of(DOZING_TICKS);
         }
         let skips = !ticks.is_multiple_of(DOZING_TICKS);
         self.checkpoints.skipped_ticks += u64::from(skips);
@@ -97,9 +97,7 @@ impl Node {
     }
 
     fn is_watched(&self) -> bool {
-        let index = usize::from(self.config.group).wrapping_sub(1);
-        let term = self.steering.steer.watched.get(index).filter(|term| **term > 0);
-        term == Some(&self.core.raft.term)
+        self.guidance.watched_term == Some(self.core.raft.term)
     }
 
     fn has_work(&self) -> bool {

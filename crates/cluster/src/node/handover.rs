@@ -16,53 +16,61 @@ pub struct Handover {
 
 impl Node {
     /// Begins the end of the process.
-    pub fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.stopped_at.get_or_insert(self.now);
         self.report_now();
         self.leave_layout();
     }
 
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopped_at.is_some()
+    }
+
     /// Returns true if the process can end. An old leader waits for the next, which may need its
     /// vote.
-    pub fn has_stopped(&self) -> bool {
+    pub(crate) fn has_stopped(&self, are_groups_needed: bool) -> bool {
         let is_needed = match self.handover {
             Some(Handover { to, is_asked, .. }) => to.is_some() || !is_asked,
             None => self.is_leader() || self.leading.is_some(),
         };
-        let is_needed = is_needed || self.groups.states.values().any(|group| !group.has_stopped);
+        let is_needed = is_needed || are_groups_needed;
         self.stopped_at.is_some_and(|at| !is_needed || self.now - at > 2 * REPEAT_TICKS)
     }
 
     /// Begins to move the lead, after a moment in which the answer to a request can leave.
-    pub(super) fn move_lead(&mut self, to: u64) {
+    pub(crate) fn move_lead(&mut self, to: u64) {
         let (to, at) = (Some(to), self.now + PARTING_TICKS);
         self.handover.get_or_insert(Handover { to, at, is_asked: false });
     }
 
+    pub(crate) fn has_handover(&self) -> bool {
+        self.handover.is_some()
+    }
+
     /// Returns true if the shards have begun to stop, so that another host can lead.
-    pub(super) fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_handing_over(&self) -> bool {
         self.handover.is_some_and(|it| it.to.is_some() && self.now >= it.at)
     }
 
     /// Returns true if a member can take over now.
-    pub(super) fn can_lead(&self, id: u64) -> bool {
+    pub(crate) fn can_lead(&self, id: u64) -> bool {
         self.may_lead(id) && self.has_caught_up(id)
     }
 
     /// Returns true if a member votes and stays, and its disk works.
-    pub(super) fn may_lead(&self, id: u64) -> bool {
+    pub(crate) fn may_lead(&self, id: u64) -> bool {
         let stays = self.roster.member(id).is_some_and(|it| it.is_voter && !it.is_leaving);
         stays && self.has_good_disk(id)
     }
 
     /// Returns the other member that can take over soonest.
-    pub(super) fn successor(&self) -> Option<u64> {
+    pub(crate) fn successor(&self) -> Option<u64> {
         let others = self.roster.voters().map(|voter| voter.id).filter(|id| *id != self.id());
         others.filter(|id| self.can_lead(*id)).max_by_key(|id| self.copied_by(*id))
     }
 
     /// Hands over if the own disk is bad, and has puts refused while too many disks are full.
-    pub(super) fn watch_disks(&mut self) {
+    pub(crate) fn watch_disks(&mut self) {
         if !self.is_leader() {
             return;
         }
@@ -84,7 +92,7 @@ impl Node {
         }
     }
 
-    pub(super) fn hand_over(&mut self) {
+    pub(crate) fn hand_over(&mut self) {
         if self.stopped_at.is_some() && self.is_leader() && self.handover.is_none() {
             self.handover = Some(Handover { to: self.successor(), at: self.now, is_asked: false });
         }
@@ -109,7 +117,7 @@ impl Node {
         self.handover = Some(Handover { to, at, is_asked: true });
     }
 
-    pub(super) fn has_good_disk(&self, id: u64) -> bool {
+    pub(crate) fn has_good_disk(&self, id: u64) -> bool {
         if id == self.id() {
             return !self.lacks_room() && !self.is_stalled();
         }

@@ -4,7 +4,6 @@
 //! host numbers its proposals, and repeats those that the leader does not confirm. When the layout
 //! is over, the shards are deposed, whatever became of their last proposals.
 
-use super::gathering::Summaries;
 use super::standby::State;
 use super::{Node, Order};
 use crate::limits::{ANSWER_TICKS, LAYOUT_TICKS, PROPOSALS_IN_FLIGHT_MAX};
@@ -43,13 +42,21 @@ pub struct Leading {
     pub confirming: Option<u64>,
     /// The number of the pause in which it appends no proposals, or 0.
     pub pause: u64,
-    /// In group 0 of a split cluster.
-    pub summaries: Summaries,
 }
 
 impl Node {
+    /// Returns the newest layout, unless it is over.
+    pub(crate) fn layout(&self) -> Option<&Layout> {
+        self.known.layout.as_ref()
+    }
+
+    /// Returns the layout that the shards of this host have begun, until they are deposed.
+    pub(crate) fn led_layout(&self) -> Option<LayoutId> {
+        self.leading.as_ref().map(|_| self.known.begun)
+    }
+
     /// Notes that the shards of this host have lost their connection to those of another one.
-    pub fn lost(&mut self, layout: LayoutId, id: u64) {
+    pub(crate) fn lost(&mut self, layout: LayoutId, id: u64) {
         if let Some(leading) = self.leading.as_mut().filter(|it| it.lost == 0)
             && layout == self.known.begun
         {
@@ -77,7 +84,7 @@ impl Node {
     }
 
     /// Forgets a layout that is over, and tells the shards what the current one asks of them.
-    pub(super) fn check_layout(&mut self) {
+    pub(crate) fn check_layout(&mut self) {
         let (term, id) = (self.core.raft.term, self.id());
         if self.known.newest.0 != term {
             (self.known.layout, self.known.newest, self.known.heard_at) =
@@ -111,21 +118,21 @@ impl Node {
     }
 
     /// Returns the index of this host in the layout, if it leads partitions or is about to.
-    pub(super) fn place(&self) -> Option<usize> {
+    pub(crate) fn place(&self) -> Option<usize> {
         let is_open = |it: &&Layout| self.leading.is_some() || it.id() > self.known.begun;
         let hosts = &self.known.layout.as_ref().filter(is_open)?.hosts;
         hosts.iter().position(|host| (host.id, host.run) == (self.id(), self.config.run))
     }
 
     /// Returns true if the leader may soon ask this host to lead partitions.
-    pub(super) fn expects_layout(&self) -> bool {
+    pub(crate) fn expects_layout(&self) -> bool {
         let is_early = self.now - self.known.heard_at <= LAYOUT_TICKS;
         (self.roster.is_balanced || self.is_split()) && self.known.layout.is_none() && is_early
     }
 
     /// Lets the standby lead, if the layout asks for that and it has the entries up to its start.
     /// Later ones have no changes, since the leader appends none before all hosts have begun.
-    pub(super) fn begin_to_lead(&mut self, index: u64, waker: &Waker) {
+    pub(crate) fn begin_to_lead(&mut self, index: u64, waker: &Waker) {
         let fits = |it: &&Layout| it.index <= index && it.leads.is_empty();
         let Some(layout) = self.known.layout.as_ref().filter(fits).cloned() else { return };
         let Some((place, proposers)) = self.connect_shards(&layout, waker) else { return };
@@ -140,7 +147,7 @@ impl Node {
 
     /// Begins the known layout, if this host has a place in it. Returns that place, and a proposer
     /// for each shard.
-    pub(super) fn connect_shards(
+    pub(crate) fn connect_shards(
         &mut self,
         layout: &Layout,
         waker: &Waker,
@@ -165,7 +172,6 @@ impl Node {
             is_used: false,
             confirming: None,
             pause: 0,
-            summaries: Summaries::default(),
         });
         self.known.begun = layout.id();
         self.share(0, None);

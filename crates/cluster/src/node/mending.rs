@@ -10,9 +10,10 @@ use std::path::PathBuf;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::archive::DamagedBlock;
 
-use super::{Node, status};
+use super::Node;
 use crate::jobs::Job;
 use crate::limits::{MENDING_ROUNDS, NEEDED_AGAIN_TICKS, REPEAT_TICKS};
+use crate::refusals;
 use crate::wire::{Body, Payloads};
 
 #[derive(Debug, Default)]
@@ -101,8 +102,8 @@ impl Node {
         failed.retain(|_, at| now - *at < NEEDED_AGAIN_TICKS);
         let is_needed = place.take().is_some_and(|place| failed.insert(place, now).is_some());
         if is_needed && self.config.archive.has_copies() && self.takes_part() {
-            log::error!("{}", status::OUTDATED.sentence);
-            self.exclude(status::OUTDATED);
+            log::error!("{}", refusals::OUTDATED.sentence);
+            self.exclude(refusals::OUTDATED);
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use super::Node;
 use crate::limits::TICK;
-use crate::wire::{Body, Raft};
+use crate::wire::{Body, Holding, Raft};
 use raft::eraftpb::Message;
 use std::collections::VecDeque;
 
@@ -40,8 +40,7 @@ impl Node {
     }
 
     pub(super) fn refill_pace(&mut self) {
-        let rate = self.steering.steer.roster.split.as_ref().map_or(0, |split| split.move_rate());
-        let bytes = (rate / (1_000 / TICK.as_millis() as u64)) as i64;
+        let bytes = (self.guidance.move_rate / (1_000 / TICK.as_millis() as u64)) as i64;
         self.pace.credit = self.pace.credit.saturating_add(bytes).min(bytes);
     }
 
@@ -53,6 +52,18 @@ impl Node {
         {
             self.pace.spend(to, message.entries.iter().map(|entry| entry.data.len()).sum());
             Raft::of(message).into_iter().for_each(|message| self.send(to, Body::Raft(message)));
+        }
+    }
+
+    /// Returns what a new replica needs, and how much of it this node has sent to one.
+    pub(crate) fn holding(&self) -> Holding {
+        let (archive, (to, sent_bytes)) = (&self.config.archive, self.pace.sent);
+        Holding {
+            group: self.config.group.into(),
+            bytes: archive.retained_bytes() + archive.checkpoint().bytes() + self.log().bytes(),
+            sent_bytes: if self.is_leader() && self.is_paced(to) { sent_bytes } else { 0 },
+            last_term: self.core.raft.raft_log.last_term(),
+            last_index: self.log().last(),
         }
     }
 }

@@ -4,11 +4,12 @@
 //! the log of its sender has. A host that starts with fewer, for example from a backup, is
 //! excluded by each host that has heard of more.
 
-use super::Node;
+use super::{News, Node};
 use crate::limits::{AWAY_TICKS, REPEAT_TICKS, SILENT_TICKS, TUNNEL_TICKS};
 use crate::wire::{Body, Envelope, OTHER_SECRET, Report};
 use ringway_gateway::resources::DriverInUse;
 use ringway_shards::remote;
+use ringway_shards::storage::format::OWNERS_VERSION;
 use std::borrow::Cow;
 
 /// Another host.
@@ -30,16 +31,20 @@ pub struct Peer {
 
 impl Node {
     /// Notes that the connection to an address has failed.
-    pub fn unreachable(&mut self, address: &str, why: &str) {
+    pub(crate) fn unreachable(&mut self, address: &str, why: &str) {
         let peers = self.peers.iter_mut();
         for (id, peer) in peers.filter(|(_, peer)| peer.address.eq_ignore_ascii_case(address)) {
             peer.is_connected = false;
             self.core.report_unreachable(*id);
         }
-        self.layouts.has_news = true;
+        self.news.of_members = true;
         self.strangers.retain(|other| other != address);
         self.strangers.extend(why.contains(OTHER_SECRET).then(|| address.to_owned()));
-        self.fail_join(Some(address), &format!("cannot reach {address}: {why}"));
+    }
+
+    /// Returns the addresses of hosts that have another secret.
+    pub(crate) fn strangers(&self) -> &[String] {
+        &self.strangers
     }
 
     /// Notes the sender of a message. Returns false if the message has to be ignored.
@@ -51,7 +56,7 @@ impl Node {
         if self.roster.removed.contains(&from) {
             // The others may need that host until a voter knows of the removal for good.
             let votes = self.roster.voters().any(|voter| voter.id == self.id());
-            if votes && self.log().files.writes >= self.roster_write {
+            if votes && self.is_roster_stored() {
                 self.send_to(address.clone(), from, Body::Removed(()));
             }
             return false;
@@ -85,7 +90,7 @@ impl Node {
     pub(super) fn receive_report(&mut self, from: u64, report: Report) {
         let known = &mut self.peers.entry(from).or_default().report;
         if report.number >= known.number {
-            (*known, self.layouts.has_news) = (report, true);
+            (*known, self.news.of_members) = (report, true);
         }
     }
 
@@ -95,13 +100,13 @@ impl Node {
         peers.filter(|peer| self.now - peer.heard_at == TUNNEL_TICKS).map(|peer| &peer.address)
     }
 
-    pub(super) fn is_reachable(&self, id: u64) -> bool {
+    pub(crate) fn is_reachable(&self, id: u64) -> bool {
         let is_heard = |peer: &Peer| peer.is_connected && self.now - peer.heard_at < SILENT_TICKS;
         id == self.id() || self.peers.get(&id).is_some_and(is_heard)
     }
 
     /// Returns for how many ticks another host has been silent.
-    pub(super) fn silence_of(&self, id: u64) -> u64 {
+    pub(crate) fn silence_of(&self, id: u64) -> u64 {
         self.now - self.peers.get(&id).map_or(0, |peer| peer.heard_at)
     }
 
@@ -127,24 +132,24 @@ impl Node {
         absent.filter_map(copied_by).min().unwrap_or(u64::MAX)
     }
 
-    pub(super) fn format_of(&self, id: u64) -> u32 {
+    pub(crate) fn format_of(&self, id: u64) -> u32 {
         let peer = self.peers.get(&id);
         if id == self.id() { self.config.format } else { peer.map_or(0, |peer| peer.format) }
     }
 
-    pub(super) fn run_of(&self, id: u64) -> u64 {
+    pub(crate) fn run_of(&self, id: u64) -> u64 {
         if id == self.id() { self.config.run } else { self.peers.get(&id).map_or(0, |it| it.run) }
     }
 
     /// Returns the id of the leader, unless there is none or it is out of reach.
-    pub(super) fn leader(&self) -> Option<u64> {
+    pub(crate) fn leader(&self) -> Option<u64> {
         // The core of a host that cannot ask for votes does not forget a leader by itself.
         let still_leads = self.is_leader() || self.now - self.followed_at < SILENT_TICKS;
         Some(self.core.raft.leader_id).filter(|id| still_leads && self.is_reachable(*id))
     }
 
     /// A host that is behind knows newer members only from their messages.
-    pub(super) fn address_of(&self, id: u64) -> Option<&String> {
+    pub(crate) fn address_of(&self, id: u64) -> Option<&String> {
         let member = self.roster.member(id).map(|member| &member.address);
         member.or_else(|| self.peers.get(&id).map(|peer| &peer.address))
     }
@@ -156,15 +161,26 @@ impl Node {
     }
 
     /// Returns the last known state of a host.
-    pub(super) fn report_of(&self, id: u64) -> Cow<'_, Report> {
+    pub(crate) fn report_of(&self, id: u64) -> Cow<'_, Report> {
         if id == self.id() {
             return Cow::Owned(self.report());
         }
         self.peers.get(&id).map(|peer| Cow::Borrowed(&peer.report)).unwrap_or_default()
     }
 
+    /// Returns the last report of another host, or the part of the own one that the coordinator
+    /// adds. That saves making the whole report.
+    pub(crate) fn host_report(&self, id: u64) -> Option<&Report> {
+        if id == self.id() { Some(&self.of_host) } else { self.peers.get(&id).map(|it| &it.report) }
+    }
+
+    /// Lets the coordinator add what it knows to the next reports.
+    pub(crate) fn host_report_mut(&mut self) -> &mut Report {
+        &mut self.of_host
+    }
+
     pub(super) fn report(&self) -> Report {
-        let groups = || self.groups.states.values();
+        let members = self.roster.members.iter().map(|member| member.id);
         Report {
             last_term: self.core.raft.raft_log.last_term(),
             last_index: self.core.raft.raft_log.last_index(),
@@ -173,33 +189,17 @@ impl Node {
             checkpoint_room_bytes: Some(self.checkpoint_room()),
             lacks_files: self.lacks_files(),
             is_stalled: self.is_stalled(),
-            disk_bytes: groups().fold(self.config.archive.bytes(), |sum, it| sum + it.disk_bytes),
+            disk_bytes: self.config.archive.bytes() + self.of_host.disk_bytes,
             number: self.reports,
-            groups: groups().map(|state| state.report).collect(),
-            wishes: self.layouts.wishes.clone(),
-            lags: groups().flat_map(|state| &state.lags).copied().collect(),
-            group_entries: groups().map(|state| state.holding.last_index).sum(),
-            holdings: groups().map(|state| state.holding).collect(),
-            zone: self.config.zone.clone(),
-            backup: self.groups.backup.waiting(),
-            pause: self.layouts.cuts.pause,
-            cut: self.layouts.cuts.last.clone(),
             clients: self.config.clients.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             shards: self.config.shards.clone(),
             handoffs: remote::VERSION,
-            resources: Some(self.resources),
             drivers: DriverInUse::here(),
             wants_entry: self.wants_entry() || self.awaits_first_write(),
-            is_ready: (self.standby.is_ready() || self.are_groups_ready())
-                && self.stopped_at.is_none(),
-            hears: self
-                .roster
-                .members
-                .iter()
-                .map(|it| it.id)
-                .filter(|id| self.is_reachable(*id))
-                .collect(),
+            is_ready: (self.standby.is_ready() || self.of_host.is_ready) && !self.is_stopping(),
+            hears: members.filter(|id| self.is_reachable(*id)).collect(),
+            ..self.of_host.clone()
         }
     }
 
@@ -225,9 +225,8 @@ impl Node {
         self.output.renewals.extend(addresses);
     }
 
-    pub(super) fn report_now(&mut self) {
-        (self.reports, self.steering.is_due, self.layouts.has_news) =
-            (self.reports + 1, true, true);
+    pub(crate) fn report_now(&mut self) {
+        (self.reports, self.news) = (self.reports + 1, News { of_node: true, of_members: true });
         if self.takes_part() {
             self.send_to_members(&Body::Report(self.report()));
         }
@@ -238,13 +237,13 @@ impl Node {
         others.collect::<Vec<_>>().into_iter().for_each(|id| self.send(id, body.clone()));
     }
 
-    pub(super) fn send(&mut self, to: u64, body: Body) {
+    pub(crate) fn send(&mut self, to: u64, body: Body) {
         if let Some(address) = self.address_of(to) {
             self.send_to(address.clone(), to, body);
         }
     }
 
-    pub(super) fn send_to(&mut self, address: String, to: u64, body: Body) {
+    pub(crate) fn send_to(&mut self, address: String, to: u64, body: Body) {
         let envelope = Envelope {
             cluster: self.roster.cluster,
             from: self.id(),
@@ -259,5 +258,25 @@ impl Node {
             body: Some(body),
         };
         self.output.envelopes.push((address, envelope));
+    }
+
+    /// Returns the newest format that this program notes in the roster of this node. The roster of
+    /// group 0 decides for the whole cluster, so those of further groups keep their first format.
+    pub(crate) fn usual_format(&self) -> u32 {
+        let format = self.config.format;
+        if self.config.group == 0 { format } else { format.min(OWNERS_VERSION.into()) }
+    }
+
+    /// Returns true if this host needs an entry to write before it counts as upgraded.
+    pub(super) fn awaits_first_write(&self) -> bool {
+        self.roster.format < self.usual_format() && self.stored_format_of(self.id()) == 0
+    }
+
+    /// Returns the format that a member is known to have written, or 0.
+    pub(crate) fn stored_format_of(&self, id: u64) -> u32 {
+        if id != self.id() {
+            return self.peers.get(&id).map_or(0, |peer| peer.stored_format);
+        }
+        if self.log().files.writes > self.writes_at_start { self.config.format } else { 0 }
     }
 }

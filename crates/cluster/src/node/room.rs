@@ -98,4 +98,17 @@ impl Node {
         }
         is_hollow
     }
+
+    /// Returns true if the disk has no room for the log, or for a copy of the queues.
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.is_disk_full() || self.lacks_room_for_transfer() || self.of_host.is_full
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.log().files.is_stalled() || self.of_host.is_stalled
+    }
+
+    pub(crate) fn lacks_files(&self) -> bool {
+        self.config.archive.lacks_files() || self.of_host.lacks_files
+    }
 }

@@ -12,6 +12,8 @@ use std::collections::VecDeque;
 #[derive(Debug, Default)]
 pub struct Sharer {
     pub id: u64,
+    /// When the layout began.
+    pub asked_at: u64,
     /// When it last sent something; `None` until it has begun to lead.
     pub heard_at: Option<u64>,
     /// Whether its shards may still owe replies.
@@ -24,8 +26,8 @@ pub struct Sharer {
 }
 
 impl Sharer {
-    pub fn new(id: u64) -> Self {
-        Self { id, ..Self::default() }
+    pub fn new(id: u64, asked_at: u64) -> Self {
+        Self { id, asked_at, ..Self::default() }
     }
 
     pub fn has_waiting(&self) -> bool {
@@ -44,6 +46,21 @@ impl Sharer {
 }
 
 impl Node {
+    /// Returns the hosts of the layout if this node leads, beginning with its own.
+    pub(crate) fn sharers(&self) -> &[Sharer] {
+        &self.layouts.sharers
+    }
+
+    /// Returns the first of them.
+    pub(crate) fn own_sharer(&mut self) -> &mut Sharer {
+        &mut self.layouts.sharers[0]
+    }
+
+    /// Takes the id of a host with which one of them cannot continue.
+    pub(crate) fn take_lost(&mut self) -> Option<u64> {
+        self.layouts.lost.take()
+    }
+
     pub(super) fn receive_share(&mut self, from: u64, share: Share) {
         let is_current = self.known.layout.iter().any(|it| it.id() == (share.term, share.number));
         let sharer = self.layouts.sharers.iter_mut().find(|it| it.id == from && is_current);
@@ -55,18 +72,18 @@ impl Node {
         }
         if share.lost != 0 {
             let lost = if share.lost == self.id() { from } else { share.lost };
-            self.lose(lost, "it ends, or another host cannot reach it");
+            self.layouts.lost.get_or_insert(lost);
         }
     }
 
     /// Returns true if all hosts of the layout have begun to lead.
-    pub(super) fn have_all_begun(&self) -> bool {
+    pub(crate) fn have_all_begun(&self) -> bool {
         self.layouts.sharers.iter().all(|sharer| sharer.heard_at.is_some())
     }
 
     /// Appends waiting proposals to the log. The hosts take turns.
     pub(super) fn append_proposals(&mut self) {
-        // Group 0 then gets only bindings, which `store_topics` takes.
+        // Group 0 then gets only bindings, which the coordinator takes.
         if self.is_split() {
             return;
         }

@@ -8,7 +8,6 @@
 
 use super::{Node, Order};
 use crate::limits::{CHECKPOINTS_PER_RESTORE, PIECE_BYTES, RETURN_TICKS};
-use std::task::Waker;
 
 #[derive(Debug, Default)]
 pub struct Standby {
@@ -71,14 +70,17 @@ impl Standby {
 }
 
 impl Node {
-    /// Gives the standby its next order, unless it is busy.
-    pub(super) fn feed_standby(&mut self, waker: &Waker) {
+    /// Gives the standby its next order, unless it is busy. Returns the index of its last entry if
+    /// it has all committed ones, and a layout may be waiting for it.
+    pub(crate) fn feed_standby(&mut self) -> Option<u64> {
         let (is_busy, leads) =
             (self.standby.applied < self.standby.ordered, self.leading.is_some());
-        let was_ready = self.standby.is_ready();
+        let (was_ready, mut awaited) = (self.standby.is_ready(), None);
         match self.standby.state {
             _ if is_busy || self.stopped_at.is_some() || self.is_offering() => {}
-            State::Following { index, due, is_ready } => self.follow((index, due, is_ready), waker),
+            State::Following { index, due, is_ready } => {
+                awaited = self.follow(index, due, is_ready)
+            }
             State::Missing if self.roster.is_balanced || self.config.group > 0 => self.restore(),
             // The shards of the host may lead other groups.
             _ if leads || self.config.group > 0 && !self.is_leader() => {}
@@ -87,6 +89,22 @@ impl Node {
         if self.standby.is_ready() != was_ready && self.roster.is_balanced {
             self.report_now();
         }
+        self.evict();
+        awaited
+    }
+
+    /// Takes the place of [`Node::feed_standby`] when other groups have the queues.
+    pub(crate) fn drop_standby(&mut self) {
+        self.standby.state = State::Missing;
+        self.evict();
+    }
+
+    /// Returns whether the standby is ready, or `None` if there is none.
+    pub(crate) fn standby_readiness(&self) -> Option<bool> {
+        matches!(self.standby.state, State::Following { .. }).then(|| self.standby.is_ready())
+    }
+
+    fn evict(&mut self) {
         let unneeded = self.unneeded();
         self.core.mut_store().evict(unneeded, self.config.archive.budget());
     }
@@ -105,7 +123,7 @@ impl Node {
         self.output.orders.push(Order::Restore(self.standby.next_order(), checkpoint));
     }
 
-    fn follow(&mut self, (mut index, due, was_ready): (u64, u64, bool), waker: &Waker) {
+    fn follow(&mut self, mut index: u64, due: u64, was_ready: bool) -> Option<u64> {
         let committed = self.core.raft.raft_log.applied;
         let is_awaited = self.leading.is_none() && (self.is_leader() || self.place().is_some());
         if index < committed && (due <= self.now || is_awaited || self.log().has_cached_piece()) {
@@ -121,12 +139,9 @@ impl Node {
             let is_ready = was_ready || index == committed;
             self.standby.state = State::Following { index, due, is_ready };
             self.output.orders.push(Order::Apply(self.standby.next_order(), entries));
-            return;
+            return None;
         }
         self.standby.state = State::Following { index, due, is_ready: true };
-        if is_awaited {
-            self.lay_out(index);
-            self.begin_to_lead(index, waker);
-        }
+        is_awaited.then_some(index)
     }
 }

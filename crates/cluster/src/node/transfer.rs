@@ -196,7 +196,7 @@ impl Node {
     }
 
     /// Returns true if the host needs a checkpoint of the leader.
-    pub(super) fn is_far_behind(&self) -> bool {
+    pub(crate) fn is_far_behind(&self) -> bool {
         let is_ahead = |it: &Receiving| it.index > self.log().last();
         self.failure().is_some() || self.transfers.receiving.as_ref().is_some_and(is_ahead)
     }

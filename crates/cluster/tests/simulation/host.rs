@@ -109,7 +109,7 @@ impl Host {
     }
 
     pub fn status(&self) -> Option<ClusterStatus> {
-        self.process.as_ref().map(|process| process.node().status())
+        self.process.as_ref().map(|process| process.coordinator().status())
     }
 
     pub fn served_layout(&self) -> Option<LayoutId> {
@@ -129,7 +129,7 @@ impl Host {
         let Some(process) = &mut self.process else { return };
         let host = process.shards.hosts().iter().find(|it| it.0 == address && it.1 != self.id);
         if let Some((layout, id)) = process.shards.served_layout().zip(host.map(|host| host.1)) {
-            process.node_mut().lost(layout, id);
+            process.coordinator_mut().lost(layout, id);
         }
     }
 
@@ -165,7 +165,9 @@ impl Host {
 
     pub fn answer_to(&mut self, request: Request) -> Receiver<Answer> {
         let (reply, answer) = channel();
-        self.process.iter_mut().for_each(|it| it.node_mut().ask(request.clone(), reply.clone()));
+        self.process
+            .iter_mut()
+            .for_each(|it| it.coordinator_mut().ask(request.clone(), reply.clone()));
         answer
     }
 
@@ -180,7 +182,7 @@ impl Host {
     /// Asks the process to end. It starts again at once.
     pub fn stop(&mut self) {
         if let Some(process) = &mut self.process {
-            process.node_mut().stop();
+            process.coordinator_mut().stop();
             process.is_stopping = true;
         }
     }
@@ -241,7 +243,7 @@ impl Host {
             assert_eq!(*leaders.entry(term).or_insert(self.id), self.id, "{term} has two leaders");
         }
         envelopes.iter().for_each(|(_, envelope)| self.note_vote(envelope));
-        if self.process.insert(process).node().has_stopped() {
+        if self.process.insert(process).coordinator().has_stopped() {
             self.crash(0, shared);
         }
         envelopes

@@ -6,8 +6,10 @@ use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::task::Waker;
 
+use ringway_cluster::coordinator::{Coordinator, ForGroups};
+use ringway_cluster::group::{Group, GroupState, Steer};
 use ringway_cluster::jobs::{Done, Job, Worker, Write};
-use ringway_cluster::node::{GroupState, Node, NodeConfig, Order, Steer};
+use ringway_cluster::node::{Node, NodeConfig, Order};
 use ringway_cluster::offers::{Gathering, Offers};
 use ringway_cluster::wire::Envelope;
 use ringway_shards::storage::StorageError;
@@ -35,7 +37,7 @@ pub struct Process {
 
 /// A node with its workers.
 struct Replica {
-    node: Node,
+    role: Role,
     worker: Worker,
     jobs: [VecDeque<Job>; Job::WORKERS],
     /// What the other threads of the host have told it.
@@ -46,6 +48,36 @@ struct Replica {
     last_written: u64,
     /// The last write, if a planted bug has not synced it.
     unsynced: Option<Write>,
+}
+
+enum Role {
+    Coordinator(Box<Coordinator>),
+    Group(Box<Group>),
+}
+
+/// Calls a method that both roles have.
+macro_rules! either {
+    ($role:expr, $($call:tt)*) => {
+        match $role {
+            Role::Coordinator(it) => it.$($call)*,
+            Role::Group(it) => it.$($call)*,
+        }
+    };
+}
+
+impl Role {
+    fn node(&self) -> &Node {
+        either!(self, node())
+    }
+
+    fn tell(&mut self, told: Told) {
+        match (self, told) {
+            (role, Told::Done(done)) => either!(role, done(done)),
+            (Self::Coordinator(it), Told::State(state)) => it.note_group(*state),
+            (Self::Group(it), Told::Steer(steer)) => it.steer(*steer),
+            _ => unreachable!("that is for the other role"),
+        }
+    }
 }
 
 enum Told {
@@ -68,19 +100,28 @@ impl Process {
 
     /// Returns the node of group 0.
     pub fn node(&self) -> &Node {
-        &self.replicas[&0].node
+        self.coordinator().node()
     }
 
-    pub fn node_mut(&mut self) -> &mut Node {
-        &mut self.replicas.get_mut(&0).expect("it stays").node
+    pub fn coordinator(&self) -> &Coordinator {
+        let Role::Coordinator(coordinator) = &self.replicas[&0].role else { unreachable!() };
+        coordinator
+    }
+
+    pub fn coordinator_mut(&mut self) -> &mut Coordinator {
+        let role = self.replicas.get_mut(&0).map(|replica| &mut replica.role);
+        let Some(Role::Coordinator(coordinator)) = role else { unreachable!() };
+        coordinator
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
-        self.replicas.values().map(|replica| &replica.node)
+        self.replicas.values().map(|replica| replica.role.node())
     }
 
     pub fn refused_by(&mut self, address: &str) {
-        self.replicas.values_mut().for_each(|it| it.node.unreachable(address, "refused"));
+        self.replicas
+            .values_mut()
+            .for_each(|it| either!(&mut it.role, unreachable(address, "refused")));
     }
 
     /// Lets each thread continue, or not. Returns the messages for other hosts.
@@ -101,33 +142,34 @@ impl Process {
             let is_late = self.replicas.len() > 1 && shared.chance.once_in(3);
             let Some(replica) = self.replicas.get_mut(&group) else { continue };
             for told in std::iter::from_fn(|| replica.told.pop_front_if(|_| !is_late)) {
-                match told {
-                    Told::Done(done) => replica.node.done(done),
-                    Told::State(state) => replica.node.note_group(*state),
-                    Told::Steer(steer) => replica.node.steer(*steer),
-                }
+                replica.role.tell(told);
             }
             if !is_stalled {
                 replica.use_disk(is_full, shared);
             }
             let arrived = self.inbox.extract_if(.., |it| it.group == u32::from(group));
-            arrived.for_each(|envelope| replica.node.receive(envelope));
+            arrived.for_each(|envelope| either!(&mut replica.role, receive(envelope)));
             if shared.now_ms >= replica.ticks_at_ms {
                 replica.ticks_at_ms = shared.now_ms + replica.tick_ms;
-                replica.node.tick();
+                either!(&mut replica.role, tick());
             }
-            let output = replica.node.advance(Waker::noop());
+            let (output, mut for_groups, mut state);
+            (for_groups, state) = (ForGroups::default(), None);
+            match &mut replica.role {
+                Role::Coordinator(it) => (output, for_groups) = it.advance(Waker::noop()),
+                Role::Group(it) => (output, state) = it.advance(Waker::noop()),
+            }
             output.jobs.into_iter().for_each(|job| replica.jobs[job.worker()].push_back(job));
             self.orders.extend(output.orders.into_iter().map(|order| (group, order)));
-            output.state.into_iter().for_each(|state| self.tell(0, Told::State(state)));
-            output.closes.into_iter().for_each(|old| self.close(old, shared));
-            for (new, count) in output.opens {
+            state.into_iter().for_each(|state| self.tell(0, Told::State(state)));
+            for_groups.closes.into_iter().for_each(|old| self.close(old, shared));
+            for (new, count) in for_groups.opens {
                 let config = self.node().config().of_group(new, count).expect("it is intact");
                 let before = self.replicas.insert(new, Replica::open(config, granted, shared));
                 assert!(before.is_none(), "group {new} is opened twice");
             }
             for other in self.replicas.values_mut().skip(1) {
-                other.told.extend(output.steer.clone().map(Told::Steer));
+                other.told.extend(for_groups.steer.clone().map(Told::Steer));
             }
             envelopes.extend(output.envelopes);
         }
@@ -143,16 +185,16 @@ impl Process {
 
     /// Ends a node. Its workers complete their jobs.
     fn close(&mut self, group: u8, shared: &mut Shared) {
-        let Replica { node, jobs, mut worker, .. } =
+        let Replica { role, jobs, mut worker, .. } =
             self.replicas.remove(&group).expect("it is open");
         jobs.into_iter().flatten().for_each(|job| _ = worker.run(job).expect("the disk works"));
         self.orders.retain(|order| order.0 != group);
-        self.orders.push_back((group, Order::Close(node.partitions())));
+        self.orders.push_back((group, Order::Close(role.node().partitions())));
         shared.count("replicas that were dropped");
     }
 
     fn obey(&mut self, (group, order): (u8, Order), shared: &mut Shared) {
-        let node = self.replicas.get(&group).map_or(self.node(), |replica| &replica.node);
+        let node = self.replicas.get(&group).map_or(self.node(), |replica| replica.role.node());
         let archive = node.config().archive.clone();
         let mut pass_on = |order| self.shards.obey(order, (group, &archive), shared);
         let done = match order {
@@ -236,11 +278,16 @@ impl Replica {
         if config.run.is_multiple_of(3) {
             archive.resume_always();
         }
-        let node = Node::open(config).expect("what was stored is intact");
+        let role = match config.group {
+            0 => Coordinator::open(config).map(|it| Role::Coordinator(it.into())),
+            _ => Group::open(config).map(|it| Role::Group(it.into())),
+        };
+        let role = role.expect("what was stored is intact");
+        let node = role.node();
         let remembers = node.vote().0 > granted.0 || node.vote() == granted;
         assert!(remembers, "{} has forgotten its vote", node.config().address);
         Self {
-            node,
+            role,
             worker: Worker::new(archive),
             jobs: Default::default(),
             told: VecDeque::new(),
@@ -254,7 +301,7 @@ impl Replica {
     fn use_disk(&mut self, is_full: bool, shared: &mut Shared) {
         // A host that knows of its full disk declines entries. Otherwise its writes fail.
         let knows = is_full && !self.tick_ms.is_multiple_of(3);
-        let archive = &self.node.config().archive;
+        let archive = &self.role.node().config().archive;
         archive.limit_bytes(if knows { 0 } else { u64::MAX });
         if knows && archive.log_room_bytes(false) > 0 {
             // Its logs have used up their reserve.
@@ -281,7 +328,7 @@ impl Replica {
                         Done::Checkpoint(Err(error)) => assert!(error.is_full(), "{error}"),
                         _ => shared.count("thinned checkpoints"),
                     }
-                    self.node.done(done);
+                    self.role.tell(Told::Done(done));
                     None
                 }
                 other => {
@@ -292,7 +339,7 @@ impl Replica {
             let has_failed =
                 matches!(done, Some(Done::Checkpoint(Err(_)) | Done::Arranged(_, Some(_))));
             assert!(is_full || !has_failed, "{done:?}");
-            done.into_iter().for_each(|done| self.node.done(done));
+            done.into_iter().for_each(|done| self.role.tell(Told::Done(done)));
         }
     }
 
@@ -301,7 +348,7 @@ impl Replica {
         let write = match job {
             Job::Checkpoint(_) => return shared.count("checkpoints"),
             Job::Arrange(..) => return shared.count("foundings of groups"),
-            Job::Receive(..) if self.node.config().group > 0 => {
+            Job::Receive(..) if self.role.node().config().group > 0 => {
                 return shared.count("pieces of groups");
             }
             Job::Receive(..) => return shared.count("pieces"),

@@ -6,8 +6,9 @@ use std::task::Waker;
 use prost::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
 use ringway_checker::chance::Rate;
+use ringway_cluster::coordinator::Coordinator;
 use ringway_cluster::jobs::Worker;
-use ringway_cluster::node::{Node, NodeConfig};
+use ringway_cluster::node::NodeConfig;
 use ringway_cluster::roster::Roster;
 use ringway_cluster::wire::{Body, END, Envelope, Piece, Raft};
 use ringway_gateway::cluster::Request;
@@ -170,11 +171,12 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
         format: 0,
         run: 1,
     };
-    let mut node = Node::open(config).expect("it is empty");
+    let mut node = Coordinator::open(config).expect("it is empty");
     // Returns the index of the checkpoint, and the number of entries after it.
     let mut receive = |from, body| {
         node.receive(Envelope { cluster: 1, from, to: 7, body, ..Envelope::default() });
-        while let Some(jobs) = Some(node.advance(Waker::noop()).jobs).filter(|it| !it.is_empty()) {
+        while let Some(jobs) = Some(node.advance(Waker::noop()).0.jobs).filter(|it| !it.is_empty())
+        {
             let done = jobs.into_iter().filter_map(|job| worker.run(job).expect("the disk works"));
             done.for_each(|done| node.done(done));
         }

@@ -21,9 +21,9 @@
 use super::Proxy;
 use super::clients::{Client, Clients, host_number};
 use super::copying::{LINGER, copy_both};
+use crate::coordinator::Route;
 use crate::host::handshake::{Purpose, Stream, in_time, send};
 use crate::limits::{PARTING_WAIT, TICK};
-use crate::node::Route;
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Error};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -4,9 +4,11 @@
 //! It proposes all bindings to group 0, and then their changes. Such a proposal counts as committed
 //! when a roster with its topics is.
 
-use super::Node;
+use super::survey::stored_topics;
 use crate::bindings::Bindings;
 use crate::limits::MAJORITY_TICKS;
+use crate::node::Node;
+use crate::wire::LayoutId;
 use ringway_shards::path::operations::among::Change;
 use ringway_shards::storage::format::TOPICS_VERSION;
 use ringway_shards::storage::replicated::sections;
@@ -14,6 +16,7 @@ use ringway_shards::storage::replicated::sections;
 /// What the leader knows of the bindings of the current layout.
 #[derive(Debug, Default)]
 pub struct Bound {
+    layout: LayoutId,
     /// `None` before the first proposal.
     bindings: Option<Bindings>,
     narrowed_at: u64,
@@ -21,24 +24,30 @@ pub struct Bound {
     yielded_at: u64,
 }
 
-impl Node {
+impl Bound {
     /// Takes the proposals of the first shard, and changes the roster if the topics have changed.
-    pub(super) fn store_topics(&mut self) {
-        let Some(own) = self.layouts.sharers.first().filter(|_| self.is_split()) else { return };
+    /// `tend_roster` begins the other changes that are due.
+    pub fn store_topics(&mut self, node: &mut Node, tend_roster: impl FnOnce(&mut Node)) {
+        let Some(own) = node.sharers().first().filter(|_| node.is_split()) else { return };
+        if let Some(layout) = node.layout().map(|it| it.id()).filter(|id| *id != self.layout) {
+            *self = Self { layout, ..Self::default() };
+        }
         // A group that cannot commit a removal ends the layout within this time.
-        let narrows = self.now > self.layouts.bound.narrowed_at + MAJORITY_TICKS;
-        if !(own.has_waiting() || narrows) || !self.is_roster_settled() {
+        let narrows = node.now() > self.narrowed_at + MAJORITY_TICKS;
+        if !(own.has_waiting() || narrows) || !node.is_roster_settled() {
             return;
         }
         // A stream of new bindings could leave no tick with a settled roster.
-        if std::mem::replace(&mut self.layouts.bound.yielded_at, self.now) != self.now {
-            self.tend_roster();
-            return self.store_topics();
+        if std::mem::replace(&mut self.yielded_at, node.now()) != node.now() {
+            tend_roster(node);
+            if !node.is_roster_settled() {
+                return;
+            }
         }
-        let proposals = self.layouts.sharers[0].take_waiting();
-        let (bound, split) = (&mut self.layouts.bound, self.roster.split.as_ref());
+        let proposals = node.own_sharer().take_waiting();
+        let split = node.roster().split.as_ref();
         for proposal in &proposals {
-            let bindings = bound.bindings.get_or_insert_default();
+            let bindings = self.bindings.get_or_insert_default();
             let all = sections(proposal).expect("a shard proposes whole sections");
             for (_, range) in all.into_iter().filter(|(_, range)| !range.is_empty()) {
                 let change = Change::decode(&proposal[range]).expect("this process has encoded it");
@@ -46,32 +55,27 @@ impl Node {
             }
         }
         if narrows {
-            bound.narrowed_at = self.now;
-            bound.bindings.iter_mut().for_each(Bindings::narrow);
+            self.narrowed_at = node.now();
+            self.bindings.iter_mut().for_each(Bindings::narrow);
         }
-        self.propose_topics();
-        self.layouts.sharers[0].commit_with(proposals.len(), self.core.raft.pending_conf_index);
+        self.propose_topics(node);
+        let index = node.roster_index();
+        node.own_sharer().commit_with(proposals.len(), index);
     }
 
-    fn propose_topics(&mut self) {
+    fn propose_topics(&self, node: &mut Node) {
         // A leader with an earlier format would let them become outdated.
-        let is_upgraded = self.roster.format >= TOPICS_VERSION.into();
-        let bindings = self.layouts.bound.bindings.as_ref().filter(|_| is_upgraded);
-        let Some((bindings, layout)) = bindings.zip(self.known.layout.as_ref()) else { return };
+        let is_upgraded = node.roster().format >= TOPICS_VERSION.into();
+        let bindings = self.bindings.as_ref().filter(|_| is_upgraded);
+        let Some((bindings, layout)) = bindings.zip(node.layout()) else { return };
         let all = (1..).zip(&layout.leads).map(|(group, lead)| match lead.host {
-            0 => self.stored_topics(group),
+            0 => stored_topics(node, group),
             _ => bindings.topics(group),
         });
-        let mut roster = self.roster.clone();
+        let mut roster = node.roster().clone();
         roster.split.as_mut().expect("it is split").topics = all.collect();
-        if roster != self.roster {
-            self.propose_roster(&roster);
+        if roster != *node.roster() {
+            node.propose_roster(&roster);
         }
-    }
-
-    /// Returns the topics of a group. They are complete if the roster is settled.
-    pub(super) fn stored_topics(&self, group: u8) -> Vec<u8> {
-        let split = self.roster.split.as_ref();
-        split.and_then(|it| it.topics.get(usize::from(group - 1))).cloned().unwrap_or_default()
     }
 }

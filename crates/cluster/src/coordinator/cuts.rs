@@ -7,9 +7,10 @@
 //!
 //! If the hosts store different groups, their backups need the same cut. It waits for all of them.
 
-use super::Node;
+use super::survey::stored_groups;
 use crate::jobs::Job;
 use crate::limits::{ELECTION_TICKS, REPEAT_TICKS};
+use crate::node::Node;
 use crate::roster::Member;
 use crate::wire::{Cut, End, GroupReport};
 
@@ -17,47 +18,36 @@ use crate::wire::{Cut, End, GroupReport};
 #[derive(Debug, Default)]
 pub struct Cuts {
     /// The number of the current pause, or 0, and the backups that it serves.
-    pub pause: u64,
+    pause: u64,
     tokens: Vec<u64>,
     /// When the last one began.
     paused_at: u64,
-    pub last: Option<Cut>,
+    last: Option<Cut>,
 }
 
-/// The backup of this host's directory.
-#[derive(Debug, Default)]
-pub struct Backup {
-    /// Its token, or 0.
-    pub token: u64,
-    is_answered: bool,
-}
-
-impl Backup {
-    /// Returns the token while it waits for a cut, or 0.
-    pub fn waiting(&self) -> u64 {
-        if self.is_answered { 0 } else { self.token }
+impl Cuts {
+    pub fn is_pausing(&self) -> bool {
+        self.pause != 0
     }
-}
 
-impl Node {
     /// Begins or ends a pause. `leaders` has the report of each group's leader.
-    pub(super) fn find_cut(&mut self, leaders: &[Option<GroupReport>]) {
-        let serves = self.known.layout.as_ref().is_some_and(|layout| !layout.is_ending)
+    pub fn find(&mut self, node: &mut Node, leaders: &[Option<GroupReport>]) {
+        let serves = node.layout().is_some_and(|layout| !layout.is_ending)
             && leaders.iter().all(|it| it.is_some_and(|report| report.is_confirmed));
-        let Cuts { pause, paused_at, last, .. } = &self.layouts.cuts;
-        let (pause, since) = (*pause, self.now - paused_at);
+        let Self { pause, paused_at, last, .. } = &*self;
+        let (pause, since) = (*pause, node.now() - paused_at);
         if pause == 0 {
-            let reachable = self.roster.members.iter().filter(|it| self.is_reachable(it.id));
-            let of = |it: &Member| (self.report_of(it.id).backup, self.stored_groups(it.id).len());
+            let reachable = node.roster().members.iter().filter(|it| node.is_reachable(it.id));
+            let of = |it: &Member| (node.report_of(it.id).backup, stored_groups(node, it.id).len());
             let hosts = Vec::from_iter(reachable.map(of));
             let tokens = Vec::from_iter(hosts.iter().map(|it| it.0).filter(|token| *token != 0));
             let are_ready = hosts.iter().all(|(token, groups)| *token != 0 || *groups == 0)
                 || hosts.iter().all(|(_, groups)| [0, leaders.len()].contains(groups));
             let is_new = |token| last.as_ref().is_none_or(|cut| !cut.tokens.contains(token));
             if serves && are_ready && since >= REPEAT_TICKS && tokens.iter().any(is_new) {
-                let pause = self.config.run.wrapping_add(self.now).max(1);
-                self.layouts.cuts = Cuts { pause, tokens, paused_at: self.now, last: None };
-                self.report_now();
+                let pause = node.config().run.wrapping_add(node.now()).max(1);
+                *self = Self { pause, tokens, paused_at: node.now(), last: None };
+                self.report(node);
             }
             return;
         }
@@ -67,30 +57,51 @@ impl Node {
         };
         let ends = leaders.iter().map(end).collect::<Option<_>>().filter(|_| serves);
         if ends.is_some() || !serves || since > ELECTION_TICKS {
-            let cuts = &mut self.layouts.cuts;
-            let tokens = std::mem::take(&mut cuts.tokens);
-            (cuts.pause, cuts.last) = (0, ends.map(|ends| Cut { tokens, ends }));
-            self.report_now();
+            let tokens = std::mem::take(&mut self.tokens);
+            (self.pause, self.last) = (0, ends.map(|ends| Cut { tokens, ends }));
+            self.report(node);
         }
+    }
+
+    fn report(&self, node: &mut Node) {
+        let report = node.host_report_mut();
+        (report.pause, report.cut) = (self.pause, self.last.clone());
+        node.report_now();
+    }
+}
+
+/// The backup of this host's directory.
+#[derive(Debug, Default)]
+pub struct Backup {
+    /// Its token, or 0.
+    token: u64,
+    is_answered: bool,
+}
+
+impl Backup {
+    pub fn is_under_way(&self) -> bool {
+        self.token != 0
     }
 
     /// Notes the token that this host's directory has.
-    pub(super) fn note_backup(&mut self, token: u64) {
-        if token != self.groups.backup.token {
-            self.groups.backup = Backup { token, is_answered: false };
-            self.report_now();
+    pub fn note(&mut self, node: &mut Node, token: u64) {
+        if token != self.token {
+            *self = Self { token, is_answered: false };
+            node.host_report_mut().backup = token;
+            node.report_now();
         }
     }
 
-    /// Gives the backup of this host its cut, if the leader has one for it.
-    pub(super) fn answer_backup(&mut self, cut: Option<Cut>) {
-        let token = self.groups.backup.waiting();
-        if let Some(mut cut) = cut.filter(|cut| cut.tokens.contains(&token)) {
-            let stored = self.stored_groups(self.id());
+    /// Gives the backup its cut, if the leader has one for it.
+    pub fn answer(&mut self, node: &mut Node) {
+        let cut = node.leader().and_then(|leader| node.host_report(leader)?.cut.as_ref());
+        let cut = cut.filter(|cut| !self.is_answered && cut.tokens.contains(&self.token));
+        if let Some(mut cut) = cut.cloned() {
+            let stored = stored_groups(node, node.id());
             let others = (1..).zip(&mut cut.ends).filter(|(group, _)| !stored.contains(group));
             others.for_each(|(_, end)| *end = End::default());
-            self.groups.backup.is_answered = true;
-            self.output.jobs.push(Job::Backup(Some((token, cut))));
+            (self.is_answered, node.host_report_mut().backup) = (true, 0);
+            node.output().jobs.push(Job::Backup(Some((self.token, cut))));
         }
     }
 }

@@ -86,7 +86,7 @@ impl Payload {
 }
 
 /// Reads and verifies the entry at an offset.
-pub fn read_entry(
+pub(crate) fn read_entry(
     (file, stored): (&File, &StoredFile),
     offset: u64,
 ) -> Result<(EntryHeader, Bytes), StorageError> {
@@ -105,6 +105,6 @@ pub fn read_entry(
     Ok((header, Bytes::from(entry).slice(ENTRY_HEADER_BYTES..)))
 }
 
-pub fn damaged(file: &StoredFile, offset: u64, what: impl Into<String>) -> StorageError {
+pub(crate) fn damaged(file: &StoredFile, offset: u64, what: impl Into<String>) -> StorageError {
     StorageError::Damaged { path: file.path.clone(), offset, what: what.into() }
 }
