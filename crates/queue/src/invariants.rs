@@ -2,6 +2,8 @@
 //!
 //! They count again what the code keeps as sums, so only tests check them.
 
+mod indexes;
+
 use crate::containers::slab::NIL;
 use crate::log::Log;
 use crate::log::cache::{Key, StoredRun};

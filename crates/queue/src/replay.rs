@@ -8,3 +8,4 @@ pub(crate) mod repartition;
 pub(crate) mod salvage;
 pub(crate) mod series;
 pub(crate) mod slices;
+pub(crate) mod standby;

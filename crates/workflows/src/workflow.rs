@@ -225,8 +225,9 @@ pub struct Workflow {
     size: Size,
     ended_size: Size,
     versions_size: Size,
-    /// Whether it only applies changes. Its instances have no marks then.
+    /// Whether it only applies changes. Its instances have no marks then, unless it has `index`.
     follows: bool,
+    index: Option<restoring::Index>,
     /// Instances with messages that are due.
     due: BTreeSet<Rc<str>>,
     /// Instances whose messages a queue has refused, by the name of the queue. They may have ended.

@@ -204,7 +204,7 @@ impl<W: World> Shard<W> {
         sections: impl Iterator<Item = (u16, Bytes)>,
         created_ms: u64,
     ) -> Restored {
-        self.performer.stores.iter_mut().for_each(Store::keep_outlines);
+        self.performer.stores.iter_mut().for_each(Store::stand_by);
         self.apply_sections(None, sections);
         self.performer.stores.iter_mut().for_each(|store| _ = store.tidy_following());
         self.restored(created_ms)
@@ -218,7 +218,7 @@ impl<W: World> Shard<W> {
         sections: &Receiver<Vec<(u16, Bytes)>>,
         created_ms: u64,
     ) -> Restored {
-        self.performer.stores.iter_mut().for_each(Store::keep_outlines);
+        self.performer.stores.iter_mut().for_each(Store::stand_by);
         let (mut tidies_ns, mut bytes, mut was_busy) = (None::<u64>, 0, false);
         loop {
             let left = tidies_ns.map(|at_ns| at_ns.saturating_sub(self.world.now_ns()));
@@ -262,7 +262,7 @@ impl<W: World> Shard<W> {
 
     fn forget_partition(&mut self, partition: usize) {
         let store = self.performer.stores.renew(partition, self.config.of_stores());
-        store.keep_outlines();
+        store.stand_by();
         store.set_message_bytes_max(self.config.message_bytes_max);
         self.config.quotas.iter().for_each(|quotas| store.set_quotas(quotas.clone()));
     }

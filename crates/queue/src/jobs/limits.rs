@@ -211,7 +211,7 @@ impl Store {
     }
 
     /// Makes job control usable after its changes were applied. Visits each message of the queues
-    /// that have tenants or ids.
+    /// that have tenants or ids, unless the store was a standby.
     pub(crate) fn lead_control(&mut self, now: Now) {
         let controlled = self.catalog.iter().filter(|queue| queue.control.is_some());
         for slot in Vec::from_iter(controlled.map(|queue| queue.id.slot() as u32)) {
@@ -220,7 +220,8 @@ impl Store {
             queue.control().limiters.iter_mut().flatten().for_each(|it| it.resume(now.ns));
             queue.list_by_tenant(&mut self.segments, u32::MAX);
             if queue.known_jobs().is_some() {
-                queue.find_jobs(&self.segments, &self.leases, None);
+                queue.update_jobs(&self.segments, &self.leases);
+                queue.jobs().review_notes();
                 queue.jobs().await_first_ends();
                 self.resume_cancellations(slot);
             }

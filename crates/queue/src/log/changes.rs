@@ -270,9 +270,11 @@ pub(crate) struct Changes {
     pub now: Now,
     /// Whether the store only applies the changes of another one.
     pub follows: bool,
+    /// Whether it keeps its keys, tenants and jobs indexed meanwhile, to take over at once.
+    pub is_standby: bool,
     /// Whether a series of leases or acknowledgements is recorded as one change.
     pub joins_series: bool,
-    /// The slots of the queues that got messages with keys while the store was following.
+    /// The slots of the queues that got messages with keys while the store was ignoring keys.
     pub keyed: BTreeSet<u32>,
 }
 
@@ -318,6 +320,11 @@ impl Recorded {
 }
 
 impl Changes {
+    /// Returns true if the store looks at the keys of its messages only when it takes over.
+    pub fn ignores_keys(&self) -> bool {
+        self.follows && !self.is_standby
+    }
+
     /// Records a change if the shard has a log. Otherwise `change` is not called.
     #[inline(always)]
     pub fn record<'a>(&mut self, change: impl FnOnce() -> Change<'a>) {

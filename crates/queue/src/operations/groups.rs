@@ -198,7 +198,7 @@ impl Queue {
     /// Creates the cursors of a group, and brings back kept messages from their start on.
     fn join(&mut self, segments: &mut Segments, group: usize, starts: &[u64], now: Now) {
         let Self { logs, keys, options, seed, .. } = self;
-        let follows = segments.changes.follows;
+        let has_keys = !segments.changes.ignores_keys();
         for (priority, log) in logs.numbered_mut() {
             if priority != SCHEDULED {
                 // A log without a start was never used, so the group begins with its first message.
@@ -212,7 +212,7 @@ impl Queue {
                     }
                     let new = || Box::new(Keys::new(*seed));
                     let hold = |_| keys.get_or_insert_with(new).slot_of(&record);
-                    Revival::Back(record.ordered_by().filter(|_| !follows).map_or(NO_KEY, hold))
+                    Revival::Back(record.ordered_by().filter(|_| has_keys).map_or(NO_KEY, hold))
                 });
                 log.join(segments, group, first);
             }

@@ -243,6 +243,12 @@ impl Queue {
                 continue;
             }
             let log = self.logs.at_mut(priority);
+            if log.cursors.at(other).sequence > sequence {
+                // A standby has listed it for its tenant already.
+                let one = self.take_passed(segments, other, sequence, 1);
+                one.iter().for_each(|one| self.settle(segments, other, one, true));
+                continue;
+            }
             let slot = log.slot_of_newest(segments);
             let (offset, cursor) = (segments[slot].offset_of(sequence), log.cursors.at_mut(other));
             let bytes = segments[slot].span(offset, 1);

@@ -170,8 +170,10 @@ impl Store {
                 self.segments[queue.logs.at(priority).tail].note_origin(sequence, 1);
             }
         }
-        let key =
-            traits.key.or_else(|| record.session()).filter(|_| !self.segments.changes.follows);
+        let key = traits
+            .key
+            .or_else(|| record.session())
+            .filter(|_| !self.segments.changes.ignores_keys());
         let key = key.map_or(NO_KEY, |_| queue.keys().slot_of(&record));
         if key != NO_KEY {
             queue.label(&mut self.segments, priority, &[key]);

@@ -15,13 +15,12 @@ use crate::log::changes::{Change, List, UNFIT};
 use crate::log::dead_letter::{LastError, Reason};
 use crate::log::logs::{LOGS, SCHEDULED, priority_of};
 use crate::log::piece::{Budget, FreeRun, Piece};
-use crate::log::ready::merged;
 use crate::log::segment::Segment;
 use crate::log::segments::{Segments, Spot};
+use crate::state::delayed::PENDING_NS;
 use crate::state::ending::Ending;
 use crate::state::groups::{GroupNumber, GroupSlot};
-use crate::state::keys::KeyStates;
-use crate::state::leases::{Consumer, Leases, Taker, Terms};
+use crate::state::leases::{Consumer, Taker, Terms};
 use crate::state::purges::Going;
 use crate::state::queue::Queue;
 use crate::store::Store;
@@ -40,8 +39,15 @@ impl Store {
     pub fn apply(&mut self, changes: &[u8]) -> Result<(), Rejection> {
         self.segments.changes.follows = true;
         let mut reader = Reader::new(changes);
+        let mut changed = None;
         while !reader.is_empty() {
             let change = Change::decode_series(&mut reader)?;
+            if self.segments.changes.is_standby
+                && let Some(queue) = change.queue()
+                && let Some(before) = changed.replace(queue).filter(|before| *before != queue)
+            {
+                self.complete_index(before);
+            }
             self.apply_one(change)?;
             // No timer of this store does that. Slices must not, since they know jobs by slots.
             if let Change::JobsForgotten { queue, .. } | Change::JobNoted { queue, .. } = change {
@@ -49,6 +55,7 @@ impl Store {
             }
         }
         self.shed_applied();
+        changed.into_iter().for_each(|queue| self.complete_index(queue));
         Ok(())
     }
 
@@ -95,6 +102,7 @@ impl Store {
             Change::Joined { queue, group, starts } => {
                 let starts: Vec<u64> = starts.iter().collect();
                 self.join_group_at(self.catalog.at(queue).id, group.into(), &starts, now);
+                self.catalog.at_mut(queue).doubt_jobs_of(group.into());
             }
             Change::Purged { queue, group, kept } => self.purge_again(queue, group, kept),
             Change::GroupDeleted { queue, group } => {
@@ -210,6 +218,10 @@ impl Store {
                 for piece in
                     self.take_named(GroupSlot { slot: queue, group: group.into() }, messages)?
                 {
+                    if due_ns == PENDING_NS && self.segments.changes.is_standby {
+                        let queue = self.catalog.at_mut(queue);
+                        queue.unindex_pending(&self.segments, group.into(), &piece);
+                    }
                     self.delay_dead_letter(
                         GroupSlot { slot: queue, group: group.into() },
                         piece,
@@ -231,8 +243,8 @@ impl Store {
                     let id = self.catalog.at(queue).id;
                     self.callers.told.remove_all(id, holder.group, piece.sequence..piece.end());
                     match kept {
-                        true => self.end(holder, &piece, false, Ending::Done),
-                        false => self.end(holder, &piece, false, Ending::Withdrawn),
+                        true => self.end(holder, &piece, true, Ending::Done),
+                        false => self.end(holder, &piece, true, Ending::Withdrawn),
                     }
                 }
             }
@@ -339,11 +351,7 @@ impl Store {
         scratch.placements.clear();
         scratch.ids.clear();
         scratch.together = Some(priority);
-        queue.note_tags(records.tags());
-        queue.gather(records, now, &mut scratch, false);
-        if records.tags().meets(Tags::KEY | Tags::SESSION) {
-            self.segments.changes.keyed.insert(slot);
-        }
+        self.gather_again(slot, sequence, records, now, &mut scratch);
         let held = self.hold_blobs(&Put::new(id, records), &mut scratch);
         scratch.firsts[priority] = self.append_part(id, priority, &records, now);
         self.follow_parts(id, records.count().into(), now, &mut scratch);
@@ -468,7 +476,13 @@ impl Store {
         messages: Piece,
     ) -> Result<Vec<Piece>, Rejection> {
         let Piece { sequence, count, deliveries, first_ms, losses, .. } = messages;
+        let pending = self.indexed_pending(holder, &messages);
         let found = self.take_waiting(holder, sequence, count)?;
+        if self.segments.changes.is_standby {
+            let queue = self.catalog.at_mut(holder.slot);
+            pending.iter().for_each(|it| queue.index_again(&mut self.segments, holder.group, it));
+            found.iter().for_each(|it| queue.yield_keys_to(&self.segments, holder.group, it));
+        }
         Ok(found.into_iter().map(|it| Piece { deliveries, first_ms, losses, ..it }).collect())
     }
 
@@ -490,7 +504,7 @@ impl Store {
         if cursor.is_some_and(|it| it.ready.has_passed(sequence..messages.end())) {
             return Ok(());
         }
-        let is_unseen = cursor.is_some_and(|it| it.sequence <= sequence);
+        let is_unseen = queue.keys.is_none() && cursor.is_some_and(|it| it.sequence <= sequence);
         for piece in self.take_named(holder, messages)? {
             if is_unseen {
                 let logs = &mut self.catalog.at_mut(holder.slot).logs;
@@ -508,8 +522,7 @@ impl Store {
         piece: Piece,
         now: Now,
     ) {
-        let logs = &mut self.catalog.at_mut(slot).logs;
-        logs.of_mut(piece.sequence).cursors.at_mut(group).give_back(piece);
+        self.catalog.at_mut(slot).give_back(&self.segments, group, piece);
         if piece.is_suspect() {
             self.note_suspects(GroupSlot { slot, group }, piece.count, now);
         }
@@ -594,9 +607,7 @@ impl Queue {
         if log.cursors.at(group).sequence <= at {
             return self.unseen_at(segments, group, at, most);
         }
-        let returned = log.cursors.at_mut(group).take_returned(segments, at, most);
-        returned
-            .or_else(|| self.groups.at_mut(group).delayed.as_mut()?.remove_some(segments, at, most))
+        self.take_passed(segments, group, at, most)
     }
 
     /// Takes out messages that are new to the group. Earlier new messages stay in the queue: they
@@ -621,100 +632,16 @@ impl Queue {
                 Budget { messages_max: most, bytes_max: u32::MAX },
                 true,
             )?;
+            let keys = self.keys.is_some().then(|| &mut *self.groups.at_mut(group).keys);
             if !is_passed {
+                keys.into_iter().for_each(|keys| keys.claim_or_follow(segments, &piece));
                 return (piece.sequence == at).then_some(piece);
             }
-            log.cursors.at_mut(group).ready.pass(piece);
-        }
-    }
-
-    /// Notes the key of each message that is neither scheduled nor gone.
-    pub(crate) fn find_keys(&mut self, segments: &mut Segments) {
-        for priority in self.logs.urgent_first() {
-            let slots: Vec<u32> = self.logs.at(priority).slots(segments).collect();
-            for slot in slots {
-                let mut index = 0;
-                while index < segments[slot].messages {
-                    let segment = &segments[slot];
-                    index += segment.done.alike(index, segment.messages, true);
-                    let count = segment.done.alike(index, segment.messages, false);
-                    if count > 0 {
-                        self.find_keys_of(segments, slot, index, count);
-                    }
-                    index += count;
-                }
+            let ready = &mut log.cursors.at_mut(group).ready;
+            match keys {
+                Some(keys) => keys.claim_ready(segments, piece, |free| ready.pass(free)),
+                None => ready.pass(piece),
             }
         }
     }
-
-    /// Notes the keys of consecutive messages of a segment, none of which is gone.
-    fn find_keys_of(&mut self, segments: &mut Segments, slot: u32, first: u32, count: u32) {
-        let segment = &segments[slot];
-        let mut offset = segment.offset_of(segment.first_sequence + u64::from(first));
-        let mut keys = Vec::new();
-        for index in first..first + count {
-            let record = segment.traits_of(index, offset);
-            if record.ordered_by().is_some() {
-                keys.push((index, self.keys().slot_of(&record)));
-            }
-            // Stubs are found by their index.
-            offset += if segment.outline().is_none() { segment.span(offset, 1) } else { 0 };
-        }
-        keys.into_iter().for_each(|(index, key)| segments[slot].set_key(index, key));
-    }
-
-    /// Finds the keys that messages of a group keep busy.
-    pub(crate) fn find_busy_keys(&mut self, segments: &Segments, leases: &Leases, group: usize) {
-        // Batches can be in flight after their setting was removed, and a move leases any message.
-        let has_batches = self.known_featured().is_some() || self.logs.is_single();
-        let Self { logs, groups, .. } = self;
-        let holder = groups.at_mut(group);
-        let leased = leases.of_group(holder.leases).flat_map(|it| it.unsettled_pieces(segments));
-        for (piece, _) in holder.delayed.iter().flat_map(|it| it.pending_from(0)) {
-            for sequence in piece.sequence..piece.end() {
-                holder.keys.note_passed(segments[piece.segment].key_of(sequence), sequence);
-            }
-        }
-        let returned =
-            logs.urgent_first().map(|it| logs.at_mut(it).cursors.at_mut(group).drain_returned());
-        let returned = Vec::from_iter(returned);
-        let returned = || {
-            returned.iter().flat_map(|both| {
-                let [ready, suspects] = both.each_ref().map(|it| it.pieces_from(segments, 0));
-                merged(ready, suspects, |piece| piece.sequence).map(|piece| (piece, false))
-            })
-        };
-        let delayed = || holder.delayed.iter().flat_map(|it| it.unended()).map(|it| (it, true));
-        // A message in flight has its key. Of a batch, the oldest one does, even if it has
-        // returned. Other returned messages may have let another priority pass.
-        let is_batched = |it: &(Piece, bool)| has_batches && priority_of(it.0.sequence) == 0;
-        let sequence = |it: &(Piece, bool)| it.0.sequence;
-        let (mut batched, leased): (Vec<_>, Vec<_>) =
-            leased.map(|it| (it, true)).partition(is_batched);
-        batched.sort_unstable_by_key(sequence);
-        let waiting = merged(delayed().filter(is_batched), returned().filter(is_batched), sequence);
-        let passed = leased
-            .into_iter()
-            .chain(delayed().filter(|it| !is_batched(it)))
-            .chain(merged(batched.into_iter(), waiting, sequence))
-            .chain(returned().filter(|it| !is_batched(it) && it.0.deliveries > 0))
-            .chain(returned().filter(|it| !is_batched(it) && it.0.deliveries == 0));
-        for (piece, is_in_flight) in passed {
-            need_all(&mut holder.keys, segments, &piece);
-            let cursor = logs.of_mut(piece.sequence).cursors.at_mut(group);
-            if is_in_flight {
-                holder.keys.claim_or_follow(segments, &piece);
-            } else {
-                holder.keys.claim_ready(segments, piece, |piece| cursor.give_back(piece));
-            }
-        }
-        self.count_keys(segments, group);
-    }
-}
-
-/// Notes that a group needs consecutive messages.
-fn need_all(states: &mut KeyStates, segments: &Segments, piece: &Piece) {
-    let segment = &segments[piece.segment];
-    let keys = segment.keys(segment.index(piece.sequence), piece.count);
-    states.need_all(keys);
 }

@@ -1,23 +1,31 @@
 //! Ends the phase in which a store only applies the changes of another one, so that it can serve
 //! requests.
 //!
-//! While a store follows another one, it ignores keys. When it takes over, it determines which keys
-//! are busy: first the keys of leased and delayed messages, then the keys of returned messages. Of
-//! the returned messages, the first one of each key is delivered next.
+//! A [standby](super::standby) has its indexes already. Any other store has ignored keys, and now
+//! determines which are busy: first the keys of leased and delayed messages, then the keys of
+//! returned messages. Of the returned messages, the first one of each key is delivered next.
 
 use ringway_protocol::{Level, QueueId};
 
 use crate::clock::Now;
 use crate::containers::slab::NIL;
 use crate::log::changes::reservations::{RESERVED, first_unused};
-use crate::state::leases::{GRACE_NS, Taker};
+use crate::log::logs::priority_of;
+use crate::log::piece::Piece;
+use crate::log::ready::merged;
+use crate::log::segments::Segments;
+use crate::state::keys::KeyStates;
+use crate::state::leases::{GRACE_NS, Leases, Taker};
+use crate::state::queue::Queue;
 use crate::store::Store;
 
 impl Store {
-    /// Allows methods other than [`Store::apply`] to be called from now on. Visits each message of
-    /// the queues that have keys.
+    /// Allows methods other than [`Store::apply`] to be called from now on. Visits the queues and
+    /// the leases. Without [`Store::keep_indexes`], it also visits each instance of a workflow, and
+    /// each message of the queues that have keys, tenants or ids.
     pub fn lead(&mut self) {
-        self.segments.changes.follows = false;
+        (self.segments.changes.follows, self.segments.changes.is_standby) = (false, false);
+        self.catalog.iter_mut().for_each(|queue| queue.yield_keys_to_followers(&self.segments));
         self.segments.keep_payloads();
         let now = self.segments.changes.now;
         self.catalog.find_free(now.ns);
@@ -82,4 +90,97 @@ impl Store {
             self.leases.end_at(slot, ends_ns, &mut self.wheel);
         }
     }
+}
+
+/// Builds the index of keys for a store that has ignored them.
+impl Queue {
+    /// Notes the key of each message that is neither scheduled nor gone.
+    fn find_keys(&mut self, segments: &mut Segments) {
+        for priority in self.logs.urgent_first() {
+            let slots: Vec<u32> = self.logs.at(priority).slots(segments).collect();
+            for slot in slots {
+                let mut index = 0;
+                while index < segments[slot].messages {
+                    let segment = &segments[slot];
+                    index += segment.done.alike(index, segment.messages, true);
+                    let count = segment.done.alike(index, segment.messages, false);
+                    if count > 0 {
+                        self.find_keys_of(segments, slot, index, count);
+                    }
+                    index += count;
+                }
+            }
+        }
+    }
+
+    /// Notes the keys of consecutive messages of a segment, none of which is gone.
+    fn find_keys_of(&mut self, segments: &mut Segments, slot: u32, first: u32, count: u32) {
+        let segment = &segments[slot];
+        let mut offset = segment.offset_of(segment.first_sequence + u64::from(first));
+        let mut keys = Vec::new();
+        for index in first..first + count {
+            let record = segment.traits_of(index, offset);
+            if record.ordered_by().is_some() {
+                keys.push((index, self.keys().slot_of(&record)));
+            }
+            // Stubs are found by their index.
+            offset += if segment.outline().is_none() { segment.span(offset, 1) } else { 0 };
+        }
+        keys.into_iter().for_each(|(index, key)| segments[slot].set_key(index, key));
+    }
+
+    /// Finds the keys that messages of a group keep busy.
+    fn find_busy_keys(&mut self, segments: &Segments, leases: &Leases, group: usize) {
+        // Batches can be in flight after their setting was removed, and a move leases any message.
+        let has_batches = self.known_featured().is_some() || self.logs.is_single();
+        let Self { logs, groups, .. } = self;
+        let holder = groups.at_mut(group);
+        let leased = leases.of_group(holder.leases).flat_map(|it| it.unsettled_pieces(segments));
+        for (piece, _) in holder.delayed.iter().flat_map(|it| it.pending_from(0)) {
+            for sequence in piece.sequence..piece.end() {
+                holder.keys.note_passed(segments[piece.segment].key_of(sequence), sequence);
+            }
+        }
+        let returned =
+            logs.urgent_first().map(|it| logs.at_mut(it).cursors.at_mut(group).drain_returned());
+        let returned = Vec::from_iter(returned);
+        let returned = || {
+            returned.iter().flat_map(|both| {
+                let [ready, suspects] = both.each_ref().map(|it| it.pieces_from(segments, 0));
+                merged(ready, suspects, |piece| piece.sequence).map(|piece| (piece, false))
+            })
+        };
+        let delayed = || holder.delayed.iter().flat_map(|it| it.unended()).map(|it| (it, true));
+        // A message in flight has its key. Of a batch, the oldest one does, even if it has
+        // returned. Other returned messages may have let another priority pass.
+        let is_batched = |it: &(Piece, bool)| has_batches && priority_of(it.0.sequence) == 0;
+        let sequence = |it: &(Piece, bool)| it.0.sequence;
+        let (mut batched, leased): (Vec<_>, Vec<_>) =
+            leased.map(|it| (it, true)).partition(is_batched);
+        batched.sort_unstable_by_key(sequence);
+        let waiting = merged(delayed().filter(is_batched), returned().filter(is_batched), sequence);
+        let passed = leased
+            .into_iter()
+            .chain(delayed().filter(|it| !is_batched(it)))
+            .chain(merged(batched.into_iter(), waiting, sequence))
+            .chain(returned().filter(|it| !is_batched(it) && it.0.deliveries > 0))
+            .chain(returned().filter(|it| !is_batched(it) && it.0.deliveries == 0));
+        for (piece, is_in_flight) in passed {
+            need_all(&mut holder.keys, segments, &piece);
+            let cursor = logs.of_mut(piece.sequence).cursors.at_mut(group);
+            if is_in_flight {
+                holder.keys.claim_or_follow(segments, &piece);
+            } else {
+                holder.keys.claim_ready(segments, piece, |piece| cursor.give_back(piece));
+            }
+        }
+        self.count_keys(segments, group);
+    }
+}
+
+/// Notes that a group needs consecutive messages.
+fn need_all(states: &mut KeyStates, segments: &Segments, piece: &Piece) {
+    let segment = &segments[piece.segment];
+    let keys = segment.keys(segment.index(piece.sequence), piece.count);
+    states.need_all(keys);
 }

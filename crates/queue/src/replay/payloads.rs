@@ -511,12 +511,8 @@ impl Store {
             stubs.clear();
             (0..copies).for_each(|_| stubs.extend_from_slice(stub));
             let records = Records::parse(&stubs, copies)?;
-            self.catalog.get_mut(id)?.gather(records, now, &mut scratch, false);
-            self.catalog.get_mut(id)?.note_tags(records.tags());
+            self.gather_again(id.slot() as u32, sequence, records, now, &mut scratch);
             scratch.parts[priority].count = count;
-            if records.tags().meets(Tags::KEY | Tags::SESSION) {
-                self.segments.changes.keyed.insert(id.slot() as u32);
-            }
             self.hold_blobs(&Put::new(id, records), &mut scratch)?;
             let (queue, mut origin) = (self.catalog.get_mut(id)?, origin);
             while let Some(run) = read_lengths(&mut lengths) {

@@ -97,7 +97,7 @@ impl Store {
     /// Writes the state of a store that only applies the changes of another one. Calls `write` with
     /// parts of the state, in order.
     pub fn write_state(&self, write: Write<'_>) -> io::Result<()> {
-        debug_assert!(self.segments.changes.follows, "purges and keys are not written");
+        debug_assert!(self.segments.changes.ignores_keys(), "purges and keys are not written");
         let mut writer = Writer::new(write);
         writer.add(&self.catalog.began())?;
         let mut blobs = BTreeSet::new();

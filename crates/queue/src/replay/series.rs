@@ -48,7 +48,7 @@ impl Store {
             let (holder, piece) = (lease.holder(), lease.first);
             if (lease.messages, lease.unsettled) != (piece.count, piece.count) {
                 let pieces = self.release_again(slot, 0, lease.messages);
-                pieces.iter().for_each(|piece| self.end(holder, piece, false, Ending::Done));
+                pieces.iter().for_each(|piece| self.end(holder, piece, true, Ending::Done));
                 continue;
             }
             let group = self.catalog.at_mut(holder.slot).groups.at_mut(holder.group);
@@ -57,10 +57,10 @@ impl Store {
             if !run.as_mut().is_some_and(|run| run.0 == holder && run.1.join(&piece))
                 && let Some((holder, piece)) = run.replace((holder, piece))
             {
-                self.end(holder, &piece, false, Ending::Done);
+                self.end(holder, &piece, true, Ending::Done);
             }
         }
-        run.into_iter().for_each(|(holder, piece)| self.end(holder, &piece, false, Ending::Done));
+        run.into_iter().for_each(|(holder, piece)| self.end(holder, &piece, true, Ending::Done));
         Ok(())
     }
 }

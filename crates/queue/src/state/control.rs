@@ -2,8 +2,8 @@
 //! schedules. A queue that uses none of these has no [`Control`].
 //!
 //! Changes record only the state that the messages do not tell: controls, outcomes, schedules, and
-//! slow rates. A store that takes over finds tenants and unfinished jobs in the messages, as it
-//! does with keys.
+//! slow rates. Another store finds tenants and unfinished jobs in the messages, as it does with
+//! keys.
 
 pub(crate) mod jobs;
 pub(crate) mod label;
@@ -31,7 +31,7 @@ use crate::containers::wheel::TimerId;
 use crate::log::Log;
 use crate::log::changes::Change;
 use crate::log::cursor::Cursor;
-use crate::log::logs::LOGS;
+use crate::log::logs::{LOGS, priority_of};
 use crate::log::piece::{Budget, Piece};
 use crate::log::ready::Ready;
 use crate::log::segments::Segments;
@@ -252,6 +252,16 @@ impl Queue {
         if let Some(control) = self.control.as_mut().filter(|it| it.tenants.is_some()) {
             let cursor = self.logs.at_mut(priority).cursors.at_mut(group);
             control.limiter(group).subqueues.list_returns(priority, cursor, segments);
+        }
+    }
+
+    /// Drops the entries of messages that a standby has taken out of the ready ones.
+    pub fn unlist(&mut self, segments: &Segments, group: usize, piece: Piece) {
+        if segments.changes.is_standby
+            && let Some(control) = self.control.as_mut().filter(|it| it.tenants.is_some())
+        {
+            let ready = &self.logs.at(priority_of(piece.sequence)).cursors.at(group).ready;
+            control.limiter(group).subqueues.unlist(ready, segments, piece);
         }
     }
 

@@ -20,6 +20,7 @@ mod batches;
 pub(crate) mod followers;
 mod priorities;
 mod renumbering;
+mod standby;
 mod urgent;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -146,6 +147,21 @@ impl Queue {
                 states.finish(*slot);
             } else if let Some(next) = states.finish_claimed(*slot, sequence, order, segments) {
                 self.let_follow(segments, group, next);
+            }
+        }
+    }
+
+    /// Makes messages ready that were in flight. Those that follow another one are set aside.
+    #[inline(always)]
+    pub fn give_back(&mut self, segments: &Segments, group: usize, piece: Piece) {
+        let cursor = self.logs.of_mut(piece.sequence).cursors.at_mut(group);
+        let keys = &mut self.groups.at_mut(group).keys;
+        match keys.has_followers() {
+            true => keys.return_followers(segments, piece, |one| cursor.give_back(one)),
+            false if self.keys.is_none() => cursor.give_back(piece),
+            false => {
+                keys.note_holders(segments, &piece);
+                cursor.give_back(piece);
             }
         }
     }

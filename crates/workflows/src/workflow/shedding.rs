@@ -82,6 +82,7 @@ impl Workflow {
 
     /// Changes which parts of an instance are in memory.
     fn resize(&mut self, id: &str, change: impl FnOnce(&mut Instance)) {
+        self.unmark(id);
         let Some(instance) = self.instances.get_mut(id) else { return };
         let before = Marks::of(id, instance);
         change(instance);

@@ -237,7 +237,13 @@ impl Queue {
     }
 
     /// Lets the next messages of their keys pass these messages.
-    fn free_keys(&mut self, segments: &Segments, group: usize, piece: &Piece, claimed: bool) {
+    pub(crate) fn free_keys(
+        &mut self,
+        segments: &Segments,
+        group: usize,
+        piece: &Piece,
+        claimed: bool,
+    ) {
         if self.keys.is_none() {
             return;
         }

@@ -144,16 +144,7 @@ impl Store {
     ) {
         self.sift_returned(GroupSlot { slot, group }, piece, now, |store, piece| {
             let queue = store.catalog.at_mut(slot);
-            let cursor = queue.logs.of_mut(piece.sequence).cursors.at_mut(group);
-            let keys = &mut queue.groups.at_mut(group).keys;
-            match keys.has_followers() {
-                true => keys.return_followers(&store.segments, piece, |one| cursor.give_back(one)),
-                false if queue.keys.is_none() => cursor.give_back(piece),
-                false => {
-                    keys.note_holders(&store.segments, &piece);
-                    cursor.give_back(piece);
-                }
-            }
+            queue.give_back(&store.segments, group, piece);
             queue.list_returns(&store.segments, group, priority_of(piece.sequence));
             let (queue, of_group) = (slot, group as u16);
             let change = Change::Ready { queue, group: of_group, messages: piece };

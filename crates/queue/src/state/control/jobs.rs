@@ -7,6 +7,7 @@
 mod letters;
 pub(crate) mod notes;
 mod sizes;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -110,6 +111,7 @@ pub(crate) struct Jobs {
     /// The ids of notes without a job, which a purge leaves if a restart interrupts it. A store
     /// records nothing while it takes over, so they are forgotten before the next put.
     orphans: Vec<u128>,
+    followed: Option<Box<standby::Followed>>,
     /// The sequences of unfinished jobs that were cancelled.
     pub cancelling: BTreeSet<u64>,
     /// The ids for which a client has waited, by their hashes. One stays as long as an end of it is
@@ -168,6 +170,7 @@ impl Jobs {
             notes,
             awaited_bytes: 0,
             orphans: Vec::new(),
+            followed: None,
             cancelling,
             awaited: BTreeMap::new(),
             unawaited_ends: 0,
@@ -224,6 +227,7 @@ impl Jobs {
     #[inline]
     pub fn are_any_unfinished(&self) -> bool {
         self.slots.len() > self.finished_count
+            || self.followed.as_ref().is_some_and(|it| !it.shadowed.is_empty())
     }
 
     /// Describes a job, without the facts that only the message of an unfinished one tells.
@@ -321,12 +325,6 @@ impl Jobs {
         self.index.slots().filter(|slot| !self[*slot].state.is_finished())
     }
 
-    /// Removes the unfinished jobs, but not their notes.
-    pub fn remove_unfinished(&mut self) {
-        Vec::from_iter(self.unfinished()).into_iter().for_each(|slot| self.remove(slot));
-        self.cancelling.clear();
-    }
-
     /// Moves the jobs to the lowest slots, if most slots are free.
     #[inline]
     pub fn shrink(&mut self) {
@@ -364,15 +362,6 @@ impl Jobs {
             letter
         });
         self.letters = letters.collect();
-    }
-
-    /// Marks the cancelled jobs again, and finds the notes without a job.
-    pub fn review_notes(&mut self) {
-        self.orphans = self.notes.ids().filter(|id| self.find(*id).is_none()).collect();
-        for id in &self.notes.cancelled {
-            let job = self.find(*id).map(|slot| self[slot]).filter(|it| !it.state.is_finished());
-            self.cancelling.extend(job.map(|job| job.sequence));
-        }
     }
 
     /// Gives an unfinished job its outcome. [`Jobs::record_ends`] must follow.
@@ -664,10 +653,12 @@ impl Jobs {
                 self.prefetch_slots(ahead, links.next);
                 ahead = links.next;
             }
+            let id = self[self.finished.first].id;
             if !self.notes.is_empty() {
-                self.notes.take(self[self.finished.first].id);
+                self.notes.take(id);
             }
             self.remove(self.finished.first);
+            self.review_id(id);
             count += 1;
         }
         if count > 0 && self.slots.is_empty() {
@@ -683,8 +674,7 @@ impl Jobs {
             Change::JobsEnded { jobs, .. } => {
                 jobs.iter().for_each(|job| self.index.prefetch_two(job.id as u32));
                 for job in jobs.iter() {
-                    self.find(job.id).is_none().then_some(())?;
-                    let slot = self.add(job.id, job.sequence);
+                    let slot = self.slot_for_outcome(job.id, job.sequence)?;
                     self.keep(slot, job);
                 }
             }
@@ -714,7 +704,10 @@ impl Jobs {
                 (removed == count as usize).then_some(())?;
             }
             Change::JobNoted { id, what, attempt, at_ms, bytes, .. } => {
-                let slot = self.find(id);
+                // An unfinished job of a standby ends with its message.
+                let slot = self
+                    .find(id)
+                    .filter(|it| !self.are_followed() || self[*it].state.is_finished());
                 match what {
                     noted::ERROR..=noted::DROPPED_RESULT => {
                         let is_finished = slot.is_some_and(|slot| self[slot].state.is_finished());
@@ -731,9 +724,11 @@ impl Jobs {
                 if matches!(what, noted::FORGOTTEN | noted::REPLAYED) {
                     slot.into_iter().for_each(|slot| self.remove(slot));
                 }
+                self.review_id(id);
             }
             Change::JobPacked { id, what, position, length, .. } => {
                 self.notes.add_place(id, Place { position, length, what });
+                self.review_id(id);
             }
             _ => return None,
         }

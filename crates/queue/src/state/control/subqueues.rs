@@ -272,6 +272,25 @@ impl Subqueues {
         self.add(priority, ready, segments, piece, Priority::append);
     }
 
+    /// Ends the turns that another store has given to these messages. Otherwise the first take after
+    /// a failover would have to skip all their entries.
+    pub fn unlist(&mut self, ready: &Ready, segments: &Segments, piece: Piece) {
+        let order = self.priorities.get_mut(priority_of(piece.sequence));
+        let Some(order) = order.filter(|it| piece.sequence < it.listed_until) else { return };
+        segments[piece.segment].for_each_traits(piece, |_, traits| {
+            order.end_turn(self.names.of(traits.tenant()), ready);
+        });
+    }
+
+    /// Returns the entries that will get a turn, as hashes of tenants and sequences.
+    pub fn listed(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.priorities.iter().flat_map(move |order| {
+            order.turns.iter().flat_map(move |slot| {
+                order.entries(*slot).map(move |entry| (self.names.hash(*slot), entry.sequence))
+            })
+        })
+    }
+
     /// Adds entries in passes, each of which prefetches what the next one needs.
     #[inline(never)]
     fn add(
@@ -472,6 +491,28 @@ impl Priority {
 
     fn returned_of(&self, slot: u32) -> impl Iterator<Item = Entry> + '_ {
         self.returned.iter_from((slot, 0)).take_while(move |it| it.0 == slot).map(|it| it.1)
+    }
+
+    /// Removes the first entries of a subqueue as far as their messages have gone. The last one
+    /// stays until its turn, since a subqueue can only leave `turns` at the front.
+    fn end_turn(&mut self, slot: u32, ready: &Ready) {
+        let gone = |order: &Self, slot| {
+            let Entry { sequence, place, .. } = order.first(slot);
+            let segment = ready.segment_at(place, sequence).or_else(|| ready.segment_of(sequence));
+            segment.is_none().then_some(sequence)
+        };
+        while !self.is_empty(slot)
+            && self.turns.front() != Some(&slot)
+            && let Some(sequence) = gone(self, slot)
+            && self.entries(slot).nth(1).is_some()
+        {
+            self.remove_first(slot, sequence);
+        }
+        while let Some(&first) = self.turns.front()
+            && let Some(sequence) = gone(self, first)
+        {
+            self.pop(first, sequence, VecDeque::push_back);
+        }
     }
 
     /// Removes the first entry of the first subqueue. If the subqueue has more, `place` gives it a

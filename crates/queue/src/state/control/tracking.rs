@@ -114,10 +114,12 @@ impl Queue {
     /// Notes the new sequence of a scheduled message that is due.
     #[inline]
     pub fn move_job(&mut self, record: &Record<'_>, from: u64, to: u64) {
-        if let Some(jobs) = self.jobs_in(None)
-            && let Some(slot) = jobs.of_message(record.id(), from)
-        {
+        let Some(jobs) = self.jobs_in(None) else { return };
+        if let Some(slot) = jobs.of_message(record.id(), from) {
             jobs[slot].sequence = to;
+        } else if jobs.are_followed() {
+            jobs.leave(record.id(), from);
+            jobs.enter(record.id(), to);
         }
     }
 
@@ -214,6 +216,20 @@ impl Queue {
         });
     }
 
+    /// Finds the unfinished jobs, unless a standby has followed them in the oldest group.
+    pub(crate) fn update_jobs(&mut self, segments: &Segments, leases: &Leases) {
+        let is_current = |it: &Jobs| it.are_followed() && it.group == self.oldest_group(None);
+        if !self.known_jobs().is_none_or(is_current) {
+            self.find_jobs(segments, leases, None);
+        }
+    }
+
+    /// Lets a standby find its jobs again if a new group has got the index of theirs.
+    pub(crate) fn doubt_jobs_of(&mut self, group: usize) {
+        let jobs = self.jobs_in(Some(group)).filter(|jobs| jobs.are_followed());
+        jobs.into_iter().for_each(|jobs| jobs.begin_anew(false));
+    }
+
     /// Finds the unfinished jobs in the messages of the oldest group, other than `except`. Visits
     /// each of these messages.
     pub(crate) fn find_jobs(
@@ -224,14 +240,11 @@ impl Queue {
     ) {
         let index = self.oldest_group(except);
         let Some(jobs) = self.control.as_mut().and_then(|it| it.jobs.as_mut()) else { return };
-        jobs.remove_unfinished();
+        jobs.begin_anew(segments.changes.is_standby);
         jobs.group = index;
         let mut add = |piece: Piece| {
             segments[piece.segment].for_each_traits(piece, |one, traits| {
-                let id = traits.id().map(|id| jobs.hash(id));
-                if let Some(id) = id.filter(|id| jobs.find(*id).is_none()) {
-                    jobs.add(id, one.sequence);
-                }
+                jobs.enter(traits.id(), one.sequence);
             });
         };
         let group = self.groups.at(index);
@@ -252,7 +265,6 @@ impl Queue {
             let live = sequences.filter(|sequence| !segments[slot].is_gone(*sequence));
             live.for_each(|sequence| add(segments.piece(slot, sequence, 1)));
         }
-        jobs.review_notes();
     }
 }
 
@@ -266,7 +278,7 @@ pub(crate) fn end(
     letter: Option<Letter>,
 ) {
     if segments.changes.follows {
-        return;
+        return jobs.leave_all(segments, piece);
     }
     let (segment, now) = (&segments.slots[piece.segment], segments.changes.now());
     let (first_ms, last_ms) =

@@ -8,7 +8,7 @@
 
 use ringway_protocol::PriorityOrder;
 
-use super::{KeyStates, RECENT_KEYS};
+use super::{KeyStates, RECENT_KEYS, State};
 use crate::containers::slab::NIL;
 use crate::log::logs::priority_of;
 use crate::log::piece::Piece;
@@ -71,7 +71,10 @@ impl KeyStates {
     /// Opens the list to which a message belongs. Returns the place before it, or `NIL`.
     fn seek(&mut self, key: u32, sequence: u64) -> u32 {
         self.hints.resize(HINTS, NIL);
-        let first = self.open(key, priority_of(sequence)).first;
+        let State { first, last, .. } = *self.open(key, priority_of(sequence));
+        if self.aside.places.get(last).is_some_and(|it| it.piece.end() <= sequence) {
+            return last;
+        }
         let hint = self.hints[key as usize % HINTS];
         let (mut before, mut at) = match self.aside.places.get(hint) {
             Some(it)

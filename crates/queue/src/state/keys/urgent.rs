@@ -105,7 +105,9 @@ impl Queue {
         if self.options.priority == PriorityOrder::Weighted && !self.has_tenants() {
             self.groups.at_mut(group).keys.contested.clear();
         }
-        let has_limits = self.has_tenants() && self.control().limiter(group).tenants.have_limits();
+        // A checkpoint has the limits after the messages.
+        let has_limits = self.has_tenants()
+            && (segments.changes.is_standby || self.control().limiter(group).tenants.have_limits());
         let mut has_changed = false;
         for _ in 0..most {
             let Some(key) = self.groups.at_mut(group).keys.contested.pop() else { break };
@@ -171,8 +173,13 @@ impl Queue {
 
     /// Returns the holder of a key if it is ready, and no batch depends on it.
     fn ready_holder(&self, segments: &Segments, group: usize, key: u32) -> Option<Piece> {
-        let keys = &self.groups.at(group).keys;
-        let holder = keys.holder(key).filter(|_| keys.first_follower(key).is_none())?;
+        self.groups.at(group).keys.first_follower(key).is_none().then_some(())?;
+        self.waiting_holder(segments, group, key)
+    }
+
+    /// Returns the holder of a key if it is ready.
+    pub fn waiting_holder(&self, segments: &Segments, group: usize, key: u32) -> Option<Piece> {
+        let holder = self.groups.at(group).keys.holder(key)?;
         let cursor = self.logs.get(priority_of(holder))?.cursors.at(group);
         // The slot may have got another key meanwhile.
         cursor
@@ -181,20 +188,31 @@ impl Queue {
     }
 
     /// Sets a holder aside again, and makes the first message of another priority ready.
-    fn hand_key_over(
+    pub(super) fn hand_key_over(
         &mut self,
         segments: &Segments,
         group: usize,
         holder: &Piece,
         priority: usize,
     ) {
-        let key = segments[holder.segment].key_of(holder.sequence);
-        let cursor = self.logs.of_mut(holder.sequence).cursors.at_mut(group);
-        let one = cursor.remove_returned(segments, holder.sequence).expect("it is ready");
+        let key = self.set_holder_aside(segments, group, holder);
         let keys = &mut self.groups.at_mut(group).keys;
-        keys.set_aside_in_order(key, one);
         keys.open(key, priority);
         let next = keys.release_to_open(key, segments).expect("it waits for the key");
         self.let_follow(segments, group, next);
+    }
+
+    /// Sets a holder aside again, and returns its key, which stays busy.
+    pub(super) fn set_holder_aside(
+        &mut self,
+        segments: &Segments,
+        group: usize,
+        holder: &Piece,
+    ) -> u32 {
+        let key = segments[holder.segment].key_of(holder.sequence);
+        let cursor = self.logs.of_mut(holder.sequence).cursors.at_mut(group);
+        let one = cursor.remove_returned(segments, holder.sequence).expect("it is ready");
+        self.groups.at_mut(group).keys.set_aside_in_order(key, one);
+        key
     }
 }

@@ -11,6 +11,7 @@ mod random;
 mod restored;
 mod retries;
 mod schedules;
+mod standby;
 mod weights;
 
 use std::rc::Rc;
@@ -30,6 +31,10 @@ struct Shop {
     stage: Stage,
     queue: QueueId,
     log: Vec<u8>,
+    /// Where the entries of `log` end.
+    ends: Vec<usize>,
+    /// Whether a standby takes over at a restart.
+    has_standby: bool,
     /// With a cache, history becomes records. It stands for the disk, and survives a restart.
     cache: Option<Rc<Cache>>,
 }
@@ -50,8 +55,14 @@ impl Shop {
     fn with(controls: &str, options: QueueOptions) -> Self {
         let mut stage = Stage::durable();
         stage.store.record_changes();
-        let mut shop =
-            Self { queue: stage.declare("q", options), stage, log: Vec::new(), cache: None };
+        let mut shop = Self {
+            queue: stage.declare("q", options),
+            stage,
+            log: Vec::new(),
+            ends: Vec::new(),
+            has_standby: false,
+            cache: None,
+        };
         shop.configure(controls);
         shop
     }
@@ -70,16 +81,29 @@ impl Shop {
         store.define(self.queue, new.unwrap(), self.stage.now).unwrap();
     }
 
+    fn end_entry(&mut self) {
+        self.stage.store.append_changes(&mut self.log);
+        self.ends.push(self.log.len());
+    }
+
+    fn entries(&self) -> Vec<Vec<u8>> {
+        let borders = [&[0], &self.ends[..], &[self.log.len()]].concat();
+        borders.windows(2).map(|it| self.log[it[0]..it[1]].to_vec()).collect()
+    }
+
     /// Continues with a store that has read the log, or a checkpoint of it.
     fn restart(&mut self, from_checkpoint: bool) {
         self.stage.store.append_changes(&mut self.log);
+        crate::support::standby::compare(|| Stage::durable().store, &self.entries());
         if from_checkpoint {
+            self.ends.clear();
             let config = StoreConfig::for_checkpoints(QueueOptions::default(), 1);
-            sliced::checkpoint(
+            let parts = sliced::checkpoint(
                 config,
                 std::slice::from_ref(&self.log),
                 1 + self.log.len() as u32 / 64,
             );
+            crate::support::standby::compare(|| Stage::durable().store, &parts);
             let mut follower = Stage::durable().store;
             follower.apply(&std::mem::take(&mut self.log)).unwrap();
             follower
@@ -87,7 +111,10 @@ impl Shop {
                 .unwrap();
         }
         self.stage.store = Stage::durable().store;
-        self.stage.store.apply(&self.log).unwrap();
+        if self.has_standby {
+            self.stage.store.keep_indexes();
+        }
+        self.entries().iter().for_each(|changes| self.stage.store.apply(changes).unwrap());
         self.stage.store.lead();
         self.cache.iter().for_each(|cache| self.stage.store.use_cache(cache.clone()));
         self.stage.store.record_changes();

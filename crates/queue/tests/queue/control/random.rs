@@ -183,14 +183,14 @@ impl Run {
 proptest! {
     #[test]
     fn jobs_agree_with_their_messages_and_all_messages_are_delivered(
-        flags: [bool; 6],
+        flags: [bool; 7],
         steps in prop::collection::vec((0..35_u8, any::<u32>()), 0..300),
     ) {
         play(flags, &steps);
     }
 }
 
-fn play(flags: [bool; 6], steps: &[(u8, u32)]) {
+fn play(flags: [bool; 7], steps: &[(u8, u32)]) {
     let options = QueueOptions {
         messages_max: 40,
         lease_ms: 200,
@@ -214,8 +214,10 @@ fn play(flags: [bool; 6], steps: &[(u8, u32)]) {
     if flags[5] {
         run.shop.use_cache();
     }
+    run.shop.has_standby = flags[6];
     for step in steps {
         run.act(*step);
+        run.shop.end_entry();
         run.check();
     }
     let (queue, stage) = (run.shop.queue, &mut run.shop.stage);

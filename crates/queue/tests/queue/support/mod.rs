@@ -10,6 +10,7 @@ pub mod pair;
 pub mod real;
 pub mod sliced;
 pub mod spec;
+pub mod standby;
 pub mod words;
 
 use ringway_protocol::reply::QUEUE_COLUMNS;

@@ -57,6 +57,7 @@ impl Sliced {
         }
         self.blocks =
             checkpoint(config, &self.blocks, [1, 1, 3_000, 20_000][self.records.len() % 4]);
+        super::standby::compare(|| Store::new(config), &self.blocks);
         let (mut store, mut filled) = (Store::new(config), Vec::new());
         let outcome = fill_in(&self.blocks.concat(), (&mut filled, usize::MAX), |run, out| {
             let sequences = (run.first..).take(run.count as usize);

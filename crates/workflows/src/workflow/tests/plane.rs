@@ -42,7 +42,10 @@ impl Plane {
 
     pub fn record<R>(&mut self, act: impl FnOnce(&mut Workflow, Now, Recorder<'_>) -> R) -> R {
         let Self { workflow, follower, now, .. } = self;
-        act(workflow, *now, &mut |change| follower.apply(change).expect("a change that fits"))
+        let result =
+            act(workflow, *now, &mut |change| follower.apply(change).expect("a change that fits"));
+        follower.keep_index();
+        result
     }
 
     pub fn ask(&mut self, ask: Ask) -> Result<String, Refused> {
@@ -175,6 +178,15 @@ impl Plane {
         let follower = &mut self.follower;
         let copy = |change: Change<'_>| follower.apply(change);
         self.workflow.write(copy).expect("a change that fits");
+        let mut built = Workflow::default();
+        self.workflow.write(|change| built.apply(change)).expect("a change that fits");
+        built.lead().expect("a state that fits");
+        let [kept, built] = [&self.workflow, &built].map(|it| {
+            let versions = Vec::from_iter(it.versions.values().map(|it| it.instances));
+            let sets = (&it.due, &it.stuck, &it.watched, &it.withdrawing, &it.wakes, &it.alarms);
+            (versions, sets, &it.ended, it.counts, it.open_bytes, it.size.checkpoint)
+        });
+        assert_eq!(kept, built, "the index that was kept, then one that is built afresh");
         self.deliver();
     }
 }

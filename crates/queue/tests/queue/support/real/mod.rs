@@ -50,6 +50,9 @@ pub struct Real {
     follower: Store,
     /// A third one without payloads, as for a checkpoint.
     outlined: Store,
+    /// A fourth one that keeps its indexes, and the changes that it has applied.
+    standby: Store,
+    entries: Vec<Vec<u8>>,
     commands: u32,
     sliced: Sliced,
     clock: Clock,
@@ -87,6 +90,8 @@ impl Real {
             config,
             follower: Store::new(config),
             outlined: Store::new(config),
+            standby: Store::new(config),
+            entries: Vec::new(),
             commands: 0,
             sliced: Sliced::default(),
             clock: Clock::new(),
@@ -102,6 +107,7 @@ impl Real {
             pins: Vec::new(),
         };
         real.outlined.keep_outlines();
+        real.standby.keep_indexes();
         real.store.record_changes();
         real.store.expire(real.now());
         real
@@ -115,13 +121,19 @@ impl Real {
         self.store.append_changes(&mut changes);
         self.follower.apply(&changes).expect("changes fit the store that follows them");
         self.outlined.apply(&changes).expect("changes fit the store that follows them");
+        self.standby.apply(&changes).expect("changes fit the store that follows them");
+        self.entries.push(changes.clone());
         self.commands += 1;
+        // Each comparison applies all changes again, so they become rarer.
+        if self.commands.is_multiple_of(self.commands.next_power_of_two().max(32) / 4) {
+            super::standby::compare(|| Store::new(self.config), &self.entries);
+        }
         if self.commands.is_multiple_of(5) {
             self.store.check_checkpoint(super::written_bytes(&self.outlined));
         }
         if self.commands.is_multiple_of(23) {
             self.store.tidy_all();
-            for store in [&mut self.follower, &mut self.outlined] {
+            for store in [&mut self.follower, &mut self.outlined, &mut self.standby] {
                 store.follow_accounts();
                 store.tidy_following();
             }
@@ -359,6 +371,7 @@ impl Real {
             assert_eq!(slice[..], bytes[..], "a pinned slice never changes");
         }
         follower::compare(&self.store, &self.follower, self.now());
+        follower::compare(&self.store, &self.standby, self.now());
         follower::compare(&self.store, &self.restored(), self.now());
         if let Some(restored) = self.sliced.restore_if_due(self.config) {
             follower::compare(&self.store, &restored, self.now());
@@ -380,7 +393,9 @@ impl Real {
     pub fn take_over(&mut self, name: &str) {
         let now = self.now();
         follower::take_over(&mut self.restored(), name, now);
-        follower::take_over(&mut self.follower, name, now);
-        std::mem::replace(&mut self.follower, Store::new(self.config)).check_memory(super::weigh);
+        for store in [&mut self.follower, &mut self.standby] {
+            follower::take_over(store, name, now);
+            std::mem::replace(store, Store::new(self.config)).check_memory(super::weigh);
+        }
     }
 }

@@ -1,0 +1,57 @@
+//! A standby takes over without work for each message of its backlog.
+
+use allocation_counter::measure;
+use ringway_protocol::Attribute;
+
+use super::{Shop, id, tenant};
+use crate::leases::stage::Stage;
+
+const MESSAGES: u32 = 40_000;
+
+/// Lets a standby take over, and returns the bytes that this allocates.
+fn fail_over(shop: &mut Shop) -> u64 {
+    shop.end_entry();
+    shop.stage.store = Stage::durable().store;
+    shop.stage.store.keep_indexes();
+    shop.entries().iter().for_each(|changes| shop.stage.store.apply(changes).unwrap());
+    measure(|| shop.stage.store.lead()).bytes_total
+}
+
+#[test]
+fn a_standby_builds_no_index_when_it_takes_over() {
+    for kinds in 1..8 {
+        let mut shop = Shop::new("");
+        for number in 0..MESSAGES {
+            let [key, owner, job] = [number % 9_000, number % 70, number].map(|it| it.to_string());
+            let all = (0..).zip([Attribute::Key(key.as_bytes()), tenant(&owner), id(&job)]);
+            let chosen = all.filter(|(bit, _)| kinds >> bit & 1 == 1).map(|it| it.1);
+            shop.put("p", &Vec::from_iter(chosen), 1).unwrap();
+        }
+        for _ in 0..50 {
+            shop.end_entry();
+            let (lease, _) = shop.take(100);
+            assert_eq!(shop.stage.nack_with(shop.queue, lease, &[(0, 100)], 60_000), 100);
+        }
+        let bytes = fail_over(&mut shop);
+        assert!(bytes < u64::from(MESSAGES) / 4, "{bytes} bytes with the attributes {kinds:b}");
+        assert_eq!(shop.take(100).1.len(), 100);
+    }
+}
+
+#[test]
+fn the_turns_of_tenants_continue_without_those_that_are_over() {
+    let mut shop = Shop::new("");
+    for name in ["a", "b", "c", "d"].repeat(10) {
+        shop.put(name, &[tenant(name)], MESSAGES / 40).unwrap();
+    }
+    // More than one take may skip, and too few for the subqueues to be built again.
+    for _ in 0..37 {
+        shop.end_entry();
+        let (lease, _) = shop.take(500);
+        assert_eq!(shop.stage.ack(shop.queue, lease, &[(0, 500)]).settled, 500);
+    }
+    fail_over(&mut shop);
+    let mut served = [0; 4].map(|_| shop.take(1).1);
+    served.sort();
+    assert_eq!(served, ["a", "b", "c", "d"]);
+}
