@@ -113,6 +113,12 @@ pub struct Flags {
     #[arg(long, value_name = "LIST", env = "RINGWAY_CPUS")]
     cpus: Option<CpuList>,
 
+    /// Pin each shard to a CPU; false suits containers that share their CPUs, and has no effect
+    /// with --cpus [default: true]
+    #[arg(long, env = "RINGWAY_PIN", value_name = "BOOL", value_parser = switch,
+        num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pin: Option<bool>,
+
     /// First of the shards' own ports: a port, 0 for any, next, or none [default: next]
     #[arg(long, value_name = "PORT", env = "RINGWAY_SHARD_PORTS")]
     shard_ports: Option<ShardPorts>,

@@ -11,6 +11,7 @@ use ringway_protocol::Rejection;
 use ringway_protocol::limits::SHARDS_MAX;
 use ringway_shards::gateway::GatewayPorts;
 use ringway_shards::limits::LOG_FILE_BYTES;
+use ringway_shards::machine::affinity::Pinning;
 use ringway_shards::machine::driver;
 use ringway_shards::machine::linux::LinuxConfig;
 use ringway_shards::machine::probe::{self, Finding, Probe, ProbeOptions, Severity};
@@ -107,9 +108,11 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
         Some(shards) => (shards, None),
         None => fit_shards(count_shards(&config.plane.cpus, &cpus), &config.plane),
     };
+    let pins = settings.pin || !config.plane.cpus.is_empty();
+    Pinning::choose(if pins { Pinning::Preferred } else { Pinning::Off });
     if arguments.print_config {
         settings.shards = ShardCount::Exactly(shards as u64);
-        settings.cpus = CpuList(cpus);
+        settings.cpus = CpuList(if pins { cpus } else { Vec::new() });
         return crate::output::print(settings.to_toml()?.as_bytes());
     }
     logging::begin(config.log, config.log_format);
@@ -204,7 +207,7 @@ fn watch_memory_limit() -> std::io::Result<()> {
 
 /// The CPUs of the shards, in the order in which shards take them.
 pub fn choose_cpus(asked: &[usize]) -> Result<Vec<usize>, Failure> {
-    let allowed = affinity::allowed_cpus().map_err(|error| {
+    let allowed = affinity::usable_cpus(asked).map_err(|error| {
         Failure::unable(format!("cannot ask for the allowed CPUs: {error}"), "mount /proc")
     })?;
     if asked.is_empty() {
@@ -354,15 +357,18 @@ fn describe(plane: &Plane) {
     let shards = plane.stats().len();
     let ports: Vec<_> =
         plane.shard_addresses().iter().map(|address| address.port().into()).collect();
+    let cpus = match Pinning::chosen() {
+        Pinning::Off => "any CPU".to_owned(),
+        _ => format!("CPU {}", CpuList(plane.cpus().to_vec())),
+    };
     let gateway = match plane.gateway_ports() {
         GatewayPorts::Own(address) => format!(", HTTP and gRPC on {address}"),
         GatewayPorts::All | GatewayPorts::None => String::new(),
     };
     notice(format_args!(
-        "serving on {}: {shards} shard{} on CPU {}{}{gateway}, driver {}",
+        "serving on {}: {shards} shard{} on {cpus}{}{gateway}, driver {}",
         plane.address(),
         if shards == 1 { "" } else { "s" },
-        CpuList(plane.cpus().to_vec()),
         if ports.is_empty() { String::new() } else { format!(", own port {}", CpuList(ports)) },
         driver::choice(),
     ));

@@ -37,6 +37,7 @@ pub struct Settings {
     pub sqs_account: String,
     pub shards: ShardCount,
     pub cpus: CpuList,
+    pub pin: bool,
     pub shard_ports: ShardPorts,
     pub advertise: String,
     #[serde(skip_serializing)]
@@ -101,6 +102,7 @@ impl Default for Settings {
             sqs_account: front::ACCOUNT.to_owned(),
             shards: ShardCount::Auto,
             cpus: CpuList::default(),
+            pin: true,
             shard_ports: ShardPorts::Next,
             advertise: String::new(),
             token: None,

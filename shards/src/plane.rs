@@ -127,7 +127,9 @@ impl Plane {
     pub fn shares_cpus(&self) -> bool {
         let quota = crate::machine::cgroup::cpu_quota();
         let shards = self.stats.len();
-        shards > self.cpus.len() || quota.is_some_and(|cpus| cpus < shards as f64)
+        // The cpuset may have shrunk since the CPUs were chosen.
+        let usable = affinity::usable_cpus(&self.cpus).map_or(usize::MAX, |cpus| cpus.len());
+        shards > self.cpus.len().min(usable) || quota.is_some_and(|cpus| cpus < shards as f64)
     }
 
     /// The figures of each shard.

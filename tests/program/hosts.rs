@@ -160,6 +160,32 @@ fn few_descriptors_are_raised_to_what_is_allowed() {
 }
 
 #[test]
+fn shards_are_pinned_unless_that_is_off_and_also_to_isolated_cpus() {
+    use ringway_shards::machine::affinity::{allowed_cpus, format_cpu_list, order_for_shards};
+    let cpus = allowed_cpus().expect("Linux says");
+    let [first, last] = [order_for_shards(&cpus)[0], cpus[cpus.len() - 1]].map(|it| it.to_string());
+    let all = format_cpu_list(&cpus);
+    for (inherited, flags, expected) in [
+        (&all, &[][..], &first),
+        (&all, &["--pin=false"], &all),
+        (&all, &["--pin=false", "--cpus", &last], &last),
+        // An isolated CPU is in the cpuset, but not in the mask with which a process starts.
+        (&first, &["--cpus", &last], &last),
+    ] {
+        let mut command = crate::command::without_settings(Command::new("taskset"));
+        command.args(["-c", inherited, env!("CARGO_BIN_EXE_ringway")]);
+        let server = Server::start_as(command, &[&["--shards=1"], flags].concat());
+        let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("it runs");
+        let mut states =
+            threads.flatten().flat_map(|it| fs::read_to_string(it.path().join("status")));
+        let shard = states.find(|it| it.starts_with("Name:\tshard-0\n")).expect("it has a shard");
+        assert!(shard.contains(&format!("Cpus_allowed_list:\t{expected}\n")), "{flags:?}: {shard}");
+    }
+    let printed = run(&["serve", "--pin=false", "--print-config"]).well();
+    assert!(printed.contains("pin = false") && printed.contains("cpus = \"\""), "{printed}");
+}
+
+#[test]
 fn the_doctor_looks_at_the_cpus_of_the_shards() {
     let cpu = ringway_shards::machine::affinity::allowed_cpus().expect("Linux says")[0].to_string();
     for (shards, is_shared) in [("1", false), ("auto", false), ("2", true)] {

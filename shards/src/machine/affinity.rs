@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::sync::OnceLock;
 use thiserror::Error;
 
 /// The number of CPUs for which Linux can be built (`NR_CPUS`).
@@ -24,6 +25,33 @@ const CPU_DIRECTORY: &str = "/sys/devices/system/cpu";
 pub struct CpuListError(String);
 
 const EXAMPLE: &str = "write numbers and ranges, like 0-3,6";
+
+/// Whether the shards of this process are pinned to their CPUs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum Pinning {
+    /// A shard does not start without its CPU.
+    #[default]
+    Required,
+    /// A shard runs on any CPU if the process has lost its own.
+    Preferred,
+    /// The kernel places the shards.
+    Off,
+}
+
+static PINNING: OnceLock<Pinning> = OnceLock::new();
+
+impl Pinning {
+    /// Makes this the choice for all shards that start from now on. Only the first call counts.
+    pub fn choose(self) {
+        PINNING.get_or_init(|| self);
+    }
+
+    /// Returns the choice of this process.
+    pub fn chosen() -> Self {
+        PINNING.get().copied().unwrap_or_default()
+    }
+}
 
 /// Returns the CPUs on which the calling thread may run, ascending: the online ones that cpusets
 /// and `taskset` allow.
@@ -44,6 +72,22 @@ pub fn allowed_cpus() -> io::Result<Vec<usize>> {
     Ok((0..CPUS_MAX).filter(is_set).collect())
 }
 
+/// Returns the [allowed](allowed_cpus) CPUs if they include the `wanted` ones, and otherwise all to
+/// which a thread can be pinned. A process does not start on isolated CPUs, but may move there.
+///
+/// # Errors
+/// When the kernel does not report them.
+pub fn usable_cpus(wanted: &[usize]) -> io::Result<Vec<usize>> {
+    let allowed = allowed_cpus()?;
+    if wanted.iter().all(|cpu| allowed.contains(cpu)) {
+        return Ok(allowed);
+    }
+    // The kernel limits the mask to the online CPUs of the cpuset.
+    let ask = || set_mask(&[u64::MAX; CPUS_MAX / u64::BITS as usize]).and_then(|()| allowed_cpus());
+    let thread = std::thread::Builder::new().spawn(ask).ok();
+    Ok(thread.and_then(|thread| thread.join().ok()?.ok()).unwrap_or(allowed))
+}
+
 /// Pins the calling thread to one CPU. Threads that it starts later inherit this.
 ///
 /// # Errors
@@ -58,10 +102,14 @@ pub fn pin_this_thread(cpu: usize) -> io::Result<()> {
     if let Some(word) = mask.get_mut(cpu / 64) {
         *word = 1 << (cpu % 64);
     }
+    set_mask(&mask)
+}
+
+fn set_mask(mask: &[u64]) -> io::Result<()> {
     // SAFETY: the kernel reads the given number of bytes, which is the mask's size; an empty mask
     // is refused with EINVAL.
     let result =
-        unsafe { libc::syscall(libc::SYS_sched_setaffinity, 0, size_of_val(&mask), mask.as_ptr()) };
+        unsafe { libc::syscall(libc::SYS_sched_setaffinity, 0, size_of_val(mask), mask.as_ptr()) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 

@@ -17,7 +17,7 @@
 //! not continue without the lost one, and unwinding would free buffers that the kernel still writes
 //! to.
 
-use super::affinity;
+use super::affinity::{self, Pinning};
 use super::doorbell::Doorbell;
 use super::plain;
 use super::ring::when_returned;
@@ -216,10 +216,18 @@ where
 /// NUMA node. Threads that the shard or glommio start inherit the CPU.
 fn pin(name: &str, cpu: Option<usize>) -> Result<(), ExecutorError> {
     request_short_slices(SLICE_NS);
-    let Some(cpu) = cpu else { return Ok(()) };
+    let Some(cpu) = cpu.filter(|_| Pinning::chosen() != Pinning::Off) else { return Ok(()) };
     affinity::pin_this_thread(cpu).or_else(|source| match source.raw_os_error() {
         Some(libc::EPERM | libc::ENOSYS) => {
             log::warn!("{name} runs on any CPU, because this host forbids sched_setaffinity");
+            Ok(())
+        }
+        _ if Pinning::chosen() == Pinning::Preferred => {
+            // A host of a cluster starts shards again and again.
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| {
+                log::warn!("{name} runs on any CPU, because this process has lost CPU {cpu}")
+            });
             Ok(())
         }
         _ => Err(ExecutorError::Pin { name: name.to_owned(), cpu, source }),

@@ -13,7 +13,7 @@ use ringway_protocol::frame::HEADER_BYTES;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::record::RECORD_HEADER_BYTES;
 use ringway_protocol::reply::{DELIVERY_BYTES, RUN_BYTES};
-use ringway_shards::machine::affinity::{allowed_cpus, format_cpu_list, parse_cpu_list};
+use ringway_shards::machine::affinity::{format_cpu_list, parse_cpu_list, usable_cpus};
 use serde::{Deserialize, Serialize};
 
 use crate::load::amount::{count, rate};
@@ -297,7 +297,7 @@ impl Settings {
         if self.rate.is_some() && self.fills_first() {
             return Err("--op take has no --rate: it empties queues that were filled".into());
         }
-        let allowed = allowed_cpus().unwrap_or_default();
+        let allowed = usable_cpus(&self.cpus).unwrap_or_default();
         if let Some(cpu) = self.cpus.iter().find(|cpu| !allowed.contains(cpu)) {
             let allowed = format_cpu_list(&allowed);
             return Err(format!("--cpus: CPU {cpu} is not allowed here; allowed are {allowed}"));
