@@ -9,6 +9,7 @@
 //! | `planes` | `planes` | starts the shards, gives them entries, and replaces them |
 //! | `proxy`, `proxy-N` | `proxy` | pass clients on while this host does not lead |
 //! | `handoffs` | `handoffs` | connects the shards with those of other hosts |
+//! | `lookup` | `names` | resolves the name of another host |
 //!
 //! `handshake` begins each connection between hosts. While there is no leader, a small plane
 //! without queues stands in for it: it tells clients why, in each protocol, and lets operators
@@ -17,6 +18,7 @@
 mod drive;
 mod handoffs;
 mod handshake;
+mod names;
 mod network;
 mod nodes;
 mod planes;

@@ -129,6 +129,11 @@ pub const SPARE_CONNECTIONS: usize = 8;
 pub const HANDSHAKE: Duration = Duration::from_secs(2);
 /// The pause after a name could not be resolved, which spares the name servers.
 pub const LOOKUP_PAUSE: Duration = Duration::from_millis(500);
+/// How long connections wait for the lookup of a name that has resolved before, and how long they
+/// share its result. It is a small part of the pause of a failover.
+pub const LOOKUP_WAIT: Duration = Duration::from_millis(50);
+/// Names whose addresses a host remembers: far more than a cluster has members.
+pub const NAMES_MAX: usize = 256;
 /// Connections that have not proved the secret yet.
 pub const HANDSHAKES_MAX: usize = 256;
 /// Time after which a connection between nodes ends if the other host confirms no bytes. Without

@@ -14,6 +14,7 @@ mod partitions;
 mod placement;
 mod security;
 mod splits;
+mod surroundings;
 mod traces;
 
 use std::collections::BTreeMap;

@@ -10,6 +10,7 @@
 //! is why the name and the authority of the certificate do not matter. They would not suffice
 //! either: clients often have certificates of the same authority.
 
+use super::names::Names;
 use crate::limits::HANDSHAKE;
 use aws_lc_rs::hmac;
 use ringway_shards::encryption::Certificates;
@@ -27,7 +28,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 const MAGIC: [u8; 5] = *b"RWCL\x01";
@@ -64,11 +65,12 @@ impl Purpose {
     }
 }
 
-/// How the hosts of a cluster recognize each other.
+/// How the hosts of a cluster find and recognize each other.
 #[derive(Clone, Debug)]
 pub struct Credentials {
     key: Arc<hmac::Key>,
     certificates: Option<Certificates>,
+    pub(super) names: Names,
 }
 
 impl Credentials {
@@ -76,7 +78,11 @@ impl Credentials {
     pub fn new(secret: &[u8], certificates: Option<Certificates>) -> Self {
         // The first use seeds the generator, which takes too long for a handshake on a busy host.
         random().ok();
-        Self { key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, secret)), certificates }
+        Self {
+            key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, secret)),
+            certificates,
+            names: Names::default(),
+        }
     }
 
     /// Connects to a host. The connection ends if that confirms no bytes for `unconfirmed`.
@@ -87,7 +93,7 @@ impl Credentials {
         unconfirmed: Option<Duration>,
     ) -> io::Result<Stream> {
         // Name servers may take longer than a handshake.
-        let found: Vec<_> = lookup_host(address).await?.collect();
+        let found = self.names.find(address).await?;
         self.connect_to_any(&found, purpose, unconfirmed).await
     }
 

@@ -22,7 +22,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// What serves the connections that are not for the node.
@@ -149,7 +149,7 @@ impl Shared {
     ) {
         let (mut reported, mut warned, mut kept) = (String::new(), None, None);
         while let Some(first) = if kept.is_some() { kept.take() } else { queued.recv().await } {
-            let found = lookup_host(&*address).await.map(Vec::from_iter);
+            let found = self.credentials.names.find(&address).await;
             let pause = if found.is_ok() { TICK / 2 } else { LOOKUP_PAUSE };
             let used = async {
                 let found = found?;
