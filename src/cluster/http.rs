@@ -15,7 +15,7 @@ use hyper::{Method, Request, StatusCode};
 use ringway_client::{Options, Socket, resolve_url};
 use ringway_cluster::wire::OTHER_SECRET;
 use ringway_gateway::proto::ClusterStatus;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
@@ -41,10 +41,21 @@ const SHOWN_MAX: usize = 200;
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// A request that has failed.
-enum Setback {
+pub enum Setback {
     /// As it happens when a host changes its role: it ends its connections, and refuses new ones.
     Passing(Failure),
+    /// The host has accepted the connection and says nothing, as while it restores its queues.
+    Silent(Failure),
+    /// The host cannot be reached, or does not speak HTTP.
+    Absent(Failure),
     Lasting(Failure),
+}
+
+impl Setback {
+    pub fn failure(self) -> Failure {
+        let (Self::Passing(it) | Self::Silent(it) | Self::Absent(it) | Self::Lasting(it)) = self;
+        it
+    }
 }
 
 impl From<Failure> for Setback {
@@ -68,7 +79,20 @@ impl Server {
     }
 
     pub fn status(&self) -> Result<ClusterStatus, Failure> {
-        patiently(ELECTION_TIME, || self.first_status().map(|(_, status)| status))
+        patiently(ELECTION_TIME, || self.look())
+    }
+
+    /// Asks for the status once.
+    pub fn look(&self) -> Result<ClusterStatus, Setback> {
+        self.first_status().map(|(_, status)| status)
+    }
+
+    /// Asks for a change once.
+    pub fn post(&self, name: &str, request: &Value) -> Result<ClusterStatus, Setback> {
+        let request = self.request(Method::POST, &format!("/{name}"), request.to_string())?;
+        let host = if self.address.contains(',') { self.first_status()?.0 } else { &self.address };
+        let socket = starting(self.patience, || Socket::connect(host, &self.options, STATUS_TIME));
+        ask(host, socket, request, CHANGE_TIME)
     }
 
     /// Fails if the address names hosts of different clusters. Silent hosts do not count.
@@ -107,29 +131,35 @@ impl Server {
             return Err(Failure::usage("this command is for one host", "name it with --address"));
         }
         let member = request["member"].as_str().unwrap_or_default();
-        let request = self.request(Method::POST, &format!("/{name}"), request.to_string())?;
         let is_member = |status: &ClusterStatus| !status.members.is_empty();
         let was_new = matches!(name, "init" | "join")
             && self.first_status().is_ok_and(|(_, status)| !is_member(&status));
         // Whether a request without an answer was carried out, so that a second one is refused.
         let has_effect = |status: &ClusterStatus| {
             let has_left = name == "leave" && super::roles(status, member).is_empty();
-            is_member(status) && (was_new || has_left)
+            let shown = json!(status);
+            let mut wanted = request.as_object().into_iter().flatten();
+            let is_split = name == "split" && wanted.all(|(field, value)| shown[field] == *value);
+            is_member(status) && (was_new || has_left || is_split)
         };
         let mut was_dropped = false;
         // A host refuses requests until its groups have started, which can outlast an election.
         let time = if name == "split" { super::PATIENCE } else { ELECTION_TIME };
         patiently(time, || {
-            let host = if has_several { self.first_status()?.0 } else { &self.address };
-            let socket =
-                starting(self.patience, || Socket::connect(host, &self.options, STATUS_TIME));
-            let (failure, may_pass) = match ask(host, socket, request.clone(), CHANGE_TIME) {
+            let post = || self.post(name, request);
+            let answer = if was_dropped { despite_silence(post) } else { post() };
+            let (failure, may_pass) = match answer {
+                Err(Setback::Absent(_)) if was_dropped => {
+                    let why =
+                        format!("{} has stopped answering, so the result is unknown", self.address);
+                    (Failure::failed(why, "run `ringway cluster ls` on another host"), false)
+                }
                 Err(Setback::Passing(failure)) => (failure, is_for_any_host || was_new),
                 Err(Setback::Lasting(failure)) if was_dropped => (failure, false),
                 answer => return answer,
             };
             was_dropped = true;
-            match self.first_status() {
+            match despite_silence(|| self.first_status()) {
                 Ok((_, status)) if has_effect(&status) => Ok(status),
                 Ok((_, status)) if is_for_any_host && !is_member(&status) => Err(failure.into()),
                 _ if may_pass => Err(Setback::Passing(failure)),
@@ -149,7 +179,7 @@ impl Server {
             let (mut answers, mut refused) = (Vec::new(), ErrorKind::InvalidInput.into());
             for host in self.address.split(',') {
                 match Socket::connect(host, &self.options, time) {
-                    Err(error) => refused = error,
+                    Err(error) if !is_silence(&error) && !is_end(&error) => refused = error,
                     socket => match ask(host, socket, request.clone(), time) {
                         Ok(status) if status.problem.is_empty() => {
                             return Ok(vec![Ok((host, status))]);
@@ -160,7 +190,8 @@ impl Server {
             }
             if answers.is_empty() { Err(refused) } else { Ok(answers) }
         });
-        let mut answers = answers.map_err(|why| unanswered(&self.address, &why.to_string()))?;
+        let mut answers =
+            answers.map_err(|why| Setback::Absent(unanswered(&self.address, &why.to_string())))?;
         answers.swap_remove(answers.iter().position(Result::is_ok).unwrap_or(0))
     }
 
@@ -191,8 +222,18 @@ fn patiently<T>(
             {
                 std::thread::sleep(super::LOOK);
             }
-            Err(Setback::Passing(failure) | Setback::Lasting(failure)) => return Err(failure),
+            Err(setback) => return Err(setback.failure()),
             Ok(value) => return Ok(value),
+        }
+    }
+}
+
+/// Repeats an attempt while the host is silent, since an earlier request may keep it busy.
+fn despite_silence<T>(attempt: impl Fn() -> Result<T, Setback>) -> Result<T, Setback> {
+    loop {
+        match attempt() {
+            Err(Setback::Silent(_)) => super::waiting::note(super::waiting::BUSY),
+            outcome => return outcome,
         }
     }
 }
@@ -228,7 +269,11 @@ fn ask(
             Some(source) => unanswered(host, &format!("{why}: {source}")),
             None => unanswered(host, &why.to_string()),
         };
-        if has_ended(&why) { Setback::Passing(failure) } else { Setback::Lasting(failure) }
+        match why.downcast_ref() {
+            _ if has_ended(&why) => Setback::Passing(failure),
+            Some(error) if is_silence(error) => Setback::Silent(failure),
+            _ => Setback::Absent(failure),
+        }
     })?;
     let unexpected = || {
         let text = String::from_utf8_lossy(&body);
@@ -256,13 +301,18 @@ fn ask(
 fn has_ended(cause: &Cause) -> bool {
     // The handshake of TLS fails without hyper, for example if it was too slow for the server.
     let error = cause.downcast_ref().or_else(|| cause.source()?.downcast_ref());
-    let kind = error.map(io::Error::kind);
     let is_cut = |it: &hyper::Error| it.is_incomplete_message() || it.is_canceled();
-    cause.downcast_ref().is_some_and(is_cut)
-        || matches!(
-            kind,
-            Some(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof)
-        )
+    cause.downcast_ref().is_some_and(is_cut) || error.is_some_and(is_end)
+}
+
+fn is_end(error: &io::Error) -> bool {
+    use ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), ConnectionReset | BrokenPipe | UnexpectedEof)
+}
+
+/// Returns true if a read has timed out. For an attempt to connect, that is `TimedOut`.
+fn is_silence(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::WouldBlock
 }
 
 fn exchange(
@@ -280,7 +330,8 @@ fn exchange(
         Ok((head.status, Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes()))
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let late = |_| format!("it has not replied within {} s", time.as_secs());
+    let why = format!("it has not replied within {} s", time.as_secs());
+    let late = |_| io::Error::new(ErrorKind::WouldBlock, why);
     runtime.block_on(async { tokio::time::timeout(time, response).await.map_err(late)? })
 }
 

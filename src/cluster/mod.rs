@@ -2,16 +2,15 @@
 
 mod http;
 mod tables;
+mod waiting;
 
-use std::collections::BTreeSet;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ringway_client::complete_address;
 use ringway_cluster::limits::GROUPS_MAX;
-use ringway_gateway::proto::{ClusterMember, ClusterStatus, GroupMove};
-use serde_json::json;
+use ringway_gateway::proto::{ClusterMember, ClusterStatus};
+use serde_json::{Value, json};
 
 use crate::connect::{EVERYWHERE, ServerArguments};
 use crate::failure::{Failure, Outcome};
@@ -19,18 +18,17 @@ use crate::output::print_document;
 use crate::patience::Patience;
 use crate::terminal::line as plain_text;
 use crate::units::{Size, count_within};
-use http::Server;
-use tables::{print_members, print_moves, progress};
+use http::{Server, Setback};
+use tables::{print_members, print_moves};
+use waiting::{Waiting, wait};
 
 /// The usual port of `--cluster-listen`.
 const PORT: u16 = 7310;
 /// The pause between two looks whether a change is complete.
 const LOOK: Duration = Duration::from_millis(100);
-/// How long a change may take, unless it copies the queues to a host: longer than a host waits for
-/// partitions after it has failed.
+/// How long a change may take while no host works on it: longer than a host waits for partitions
+/// after it has failed.
 const PATIENCE: Duration = Duration::from_secs(40);
-/// The time between two notes that a host is still catching up.
-const NOTE: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -215,19 +213,30 @@ fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
             if let Some(Size(bytes)) = move_rate {
                 request["move_bytes_per_second"] = json!(bytes.max(&1));
             }
-            // A leader that is replaced before it has begun the split forgets the request.
-            let ask = || server.change("split", &request);
-            let (mut status, since) = (ask()?, Instant::now());
-            while status.groups == 0 && since.elapsed() < PATIENCE {
-                thread::sleep(LOOK);
-                status = ask()?;
-            }
-            wait(server, status, |status| {
+            wait(server, begin_split(server, &request)?, |status| {
                 status.groups > 0
                     && are_led(status)
                     && (replicas.is_none() || status.moves.is_empty())
             })
         }
+    }
+}
+
+/// Returns the first status with groups. It repeats the request until then, because a leader that
+/// is replaced forgets it, and a check of the hosts can still refuse it.
+fn begin_split(server: &Server, request: &Value) -> Result<ClusterStatus, Failure> {
+    let (mut answer, mut waiting) = (Ok(server.change("split", request)?), Waiting::new());
+    loop {
+        match answer {
+            Ok(status) if status.groups > 0 => return Ok(status),
+            Ok(_) => waiting.pause(Ok("the hosts prepare the split".into()))?,
+            Err(setback) => match (server.look(), setback) {
+                (Ok(status), _) if request["groups"] == status.groups => return Ok(status),
+                (_, Setback::Lasting(refusal)) => return Err(refusal),
+                (seen, _) => waiting.pause(waiting::work_in(&seen))?,
+            },
+        }
+        answer = server.post("split", request);
     }
 }
 
@@ -261,54 +270,6 @@ fn join(server: &Server, member: &str, old: &str) -> Result<ClusterStatus, Failu
 fn roles<'a>(status: &'a ClusterStatus, address: &str) -> Vec<&'a str> {
     let found = status.members.iter().filter(|member| member.address.eq_ignore_ascii_case(address));
     found.map(|member| &*member.role).collect()
-}
-
-/// Returns the first status in which a change is complete.
-fn wait(
-    server: &Server,
-    mut status: ClusterStatus,
-    is_complete: impl Fn(&ClusterStatus) -> bool,
-) -> Result<ClusterStatus, Failure> {
-    let (mut since, began, mut told) = (Instant::now(), Instant::now(), BTreeSet::new());
-    while !is_complete(&status) {
-        let obstacle = status.moves.iter().find(|it| !it.obstacle.is_empty());
-        if let Some(it) = obstacle.filter(|it| began.elapsed() > NOTE && told.insert(it.group)) {
-            ringway_command::remark!("a move waits: {}", plain_text(&it.obstacle));
-        }
-        // A host reports its disk only after it has the checkpoint.
-        let copies = |it: &&ClusterMember| {
-            it.role == "joining" && it.reachable && matches!(&*it.disk, "ok" | "")
-        };
-        if let Some(member) = status.members.iter().find(copies).filter(|_| since.elapsed() > NOTE)
-        {
-            ringway_command::remark!(
-                "{} is catching up; that continues if you press Ctrl-C",
-                plain_text(&member.address)
-            );
-            since = Instant::now();
-        }
-        let advances = |it: &GroupMove| it.state != "waiting" && it.obstacle.is_empty();
-        if status.moves.iter().any(advances) && since.elapsed() > NOTE {
-            ringway_command::remark!(
-                "{}; that continues if you press Ctrl-C",
-                progress(&status.moves)
-            );
-            since = Instant::now();
-        }
-        if since.elapsed() > PATIENCE {
-            let (remedy, why) = (
-                "`ringway cluster ls` shows which host is missing or behind",
-                "the change has begun, but is not complete",
-            );
-            let cause =
-                obstacle.map_or(String::new(), |it| format!(": {}", plain_text(&it.obstacle)));
-            return Err(Failure::failed(format!("{why}{cause}"), remedy));
-        }
-        thread::sleep(LOOK);
-        // A connection ends when another host begins to lead.
-        status = server.status().unwrap_or(status);
-    }
-    Ok(status)
 }
 
 #[cfg(test)]

@@ -6,6 +6,9 @@ use std::thread;
 
 use super::{Cluster, ask};
 
+/// In place of a response: the connection stays open until the program ends it.
+const SILENCE: &str = "silence";
+
 /// Starts a server that gives this response to each request, and returns its address.
 fn stranger(response: String) -> String {
     scripted(vec![response])
@@ -17,6 +20,10 @@ fn scripted(responses: Vec<String>) -> String {
     let address = listener.local_addr().expect("it is bound").to_string();
     thread::spawn(move || {
         for (mut socket, response) in listener.incoming().flatten().zip(responses.iter().cycle()) {
+            if response == SILENCE {
+                thread::spawn(move || socket.read_to_end(&mut Vec::new()));
+                continue;
+            }
             // The program may go away before it has read everything.
             let _ = socket.read(&mut [0; 4096]).and_then(|_| socket.write_all(response.as_bytes()));
         }
@@ -70,6 +77,26 @@ fn a_split_may_take_longer_than_an_election() {
     let status = format!(r#"{{"host":"a:7310","groups":2,"members":[{member}]}}"#);
     turns.extend([response("200 OK", &status), response("200 OK", &status)]);
     assert!(ask(&scripted(turns), "split 2").well().contains("a:7310"));
+}
+
+#[test]
+fn a_split_reports_its_progress_and_its_true_result() {
+    let status = |groups: u32, leads: &str| {
+        let member = format!(r#"{{"address":"a:7310","reachable":true{leads}}}"#);
+        response(
+            "200 OK",
+            &format!(r#"{{"host":"a:7310","groups":{groups},"members":[{member}]}}"#),
+        )
+    };
+    let (plain, done) = (status(0, ""), status(2, r#","groups":[1,2],"partitions":[0,1]"#));
+    let mut turns = vec![plain.clone(), "no HTTP\r\n".into(), SILENCE.into()];
+    turns.extend(vec![status(2, ""); 55].into_iter().chain(vec![done; 99]));
+    let finished = ask(&scripted(turns), "split 2 --connect-timeout 1s");
+    assert!(finished.stderr.contains("continues if you press Ctrl-C"), "{finished:?}");
+    finished.well();
+    let refusal = response("409 Conflict", r#"{"detail":"b:7310 has no hard links"}"#);
+    let refused = ask(&scripted(vec![plain.clone(), refusal, plain]), "split 2");
+    assert!(refused.code == Some(1) && refused.stderr.contains("no hard links"), "{refused:?}");
 }
 
 #[test]
