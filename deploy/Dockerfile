@@ -1,6 +1,7 @@
 # A small image with the program alone:
 #   docker build -t ringway --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) -f deploy/Dockerfile .
 #   docker run -v ringway:/data -p 127.0.0.1:7311:7311 ringway serve --insecure
+#   docker exec CONTAINER /ringway data backup /data /backup --tar >backup.tar
 # --insecure is right while only this host reaches the port: see docs/security.md otherwise.
 # Docker's default seccomp profile forbids io_uring, so the server uses epoll. To allow io_uring, add
 #   --security-opt seccomp=deploy/seccomp.json --ulimit memlock=67108864
@@ -10,16 +11,17 @@ COPY . .
 ARG SOURCE_COMMIT
 RUN cargo build --profile shipped --locked --package ringway
 # The program with the libraries that it loads, the public authorities, and directories for its user.
-RUN mkdir -p /image/data /image/tmp \
+RUN mkdir -p /image/data /image/backup /image/tmp \
  && strip -o /image/ringway target/shipped/ringway \
  && ldd /image/ringway | grep -o '/[^ ]*' | xargs cp -L --parents -t /image \
  && cp -L --parents -t /image /etc/ssl/certs/ca-certificates.crt \
- && chown 65532:65532 /image/data /image/tmp
+ && chown 65532:65532 /image/data /image/backup /image/tmp
 
 FROM scratch
 COPY --from=build /image /
 USER 65532:65532
-ENV RINGWAY_LISTEN=0.0.0.0:7311 RINGWAY_SHARD_PORTS=none RINGWAY_DATA=/data
+# With pinned shards, all containers of a machine would take the same first CPUs.
+ENV RINGWAY_LISTEN=0.0.0.0:7311 RINGWAY_SHARD_PORTS=none RINGWAY_DATA=/data RINGWAY_PIN=false
 VOLUME /data
 EXPOSE 7311
 STOPSIGNAL SIGTERM

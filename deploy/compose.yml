@@ -14,6 +14,7 @@ x-host: &host
     - --shards=1
     # The hosts share their CPUs with each other and with the clients.
     - --spin=0s
+    - --pin=false
     - --cluster-listen=0.0.0.0:7310
     - --cluster-hosts=ringway-1,ringway-2,ringway-3
     - --cluster-secret-file=/run/secrets/cluster.secret
@@ -47,23 +48,27 @@ services:
   ringway-1:
     <<: *host
     environment: { RINGWAY_ADVERTISE: ringway-1 }
-    volumes: ["ringway-1:/data"]
+    volumes: ["ringway-1:/data", "backup-1:/backup"]
     ports: ["127.0.0.1:7311:7311"]
   ringway-2:
     <<: *host
     environment: { RINGWAY_ADVERTISE: ringway-2 }
-    volumes: ["ringway-2:/data"]
+    volumes: ["ringway-2:/data", "backup-2:/backup"]
     ports: ["127.0.0.1:7312:7311"]
   ringway-3:
     <<: *host
     environment: { RINGWAY_ADVERTISE: ringway-3 }
-    volumes: ["ringway-3:/data"]
+    volumes: ["ringway-3:/data", "backup-3:/backup"]
     ports: ["127.0.0.1:7313:7311"]
 
 volumes:
   ringway-1:
   ringway-2:
   ringway-3:
+  # Room for the copy that `ringway data backup` makes.
+  backup-1:
+  backup-2:
+  backup-3:
 
 secrets:
   cluster.secret: { file: ./secrets/cluster.secret }

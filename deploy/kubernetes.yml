@@ -80,6 +80,8 @@ spec:
             - --listen=0.0.0.0:7311
             - --shard-ports=none
             - --shards=2
+            # The pod shares the CPUs of its node.
+            - --pin=false
             # Until the Service has learnt that the pod ends, it still sends connections there.
             - --stop-delay=5s
             # The pod's own name need not resolve yet, since it listens on all addresses.
@@ -118,8 +120,11 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /data }
+            - { name: backup, mountPath: /backup }
             - { name: secrets, mountPath: /etc/ringway, readOnly: true }
       volumes:
+        # Room for the copy that `ringway data backup` makes, on the disk of the node.
+        - { name: backup, emptyDir: {} }
         - name: secrets
           # 288 is 0440: the group of fsGroup may read.
           secret: { secretName: ringway, defaultMode: 288 }

@@ -1,6 +1,8 @@
 //! `ringway data`: lists, checks, copies, repairs and converts a data directory.
 
-use std::io::ErrorKind;
+mod tar;
+
+use std::io::{self, ErrorKind, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, SystemTime};
@@ -30,7 +32,9 @@ use crate::units::{Size, Span, count_within};
 const CUT_LOOK: Duration = Duration::from_millis(50);
 const CUT_LOOKS: u32 = 1_200;
 const WAITS_FOR_CUT: &str = "waiting up to a minute until all Raft groups are served, and until \
-    the hosts with other groups have begun their backups";
+    backups have begun on hosts that have all groups together";
+const WRITABLE: &str = "run this as the server's user, who has to be able to write the target, and \
+    in a split cluster the data directory; the image has /backup";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -74,6 +78,10 @@ enum Verb {
         directory: PathBuf,
         /// Where the copy goes: an empty directory, or one that does not exist
         target: PathBuf,
+        /// Write the copy to stdout as a tar archive; TARGET is any directory that has room for it
+        /// meanwhile
+        #[arg(long)]
+        tar: bool,
     },
     /// Add the Raft groups of other hosts to a directory, for `ringway cluster recover`
     Merge {
@@ -122,7 +130,8 @@ pub fn run(arguments: &DataArguments) -> Outcome {
     let outcome = match &arguments.verb {
         Verb::Ls { directory } => list(directory, json),
         Verb::Check { directory } => check(directory, json),
-        Verb::Backup { directory, target } => back_up(directory, target, json),
+        Verb::Backup { directory, target, tar: true } => stream(directory, target, json),
+        Verb::Backup { directory, target, .. } => back_up(directory, target, json),
         Verb::Merge { directory, others } => merge(directory, others, json),
         Verb::Repair { directory, to, trust } => recover(directory, to, *trust, json),
         Verb::Repartition { directory, partitions } => convert(directory, *partitions, json),
@@ -324,6 +333,37 @@ fn summary(whole: impl Iterator<Item = (u64, u64)>) -> String {
 }
 
 fn back_up(directory: &Path, target: &Path, json: bool) -> Printed {
+    let report = copy(directory, target)?;
+    if json {
+        print_document(&report_document(&report))?;
+    } else {
+        let text = report_text(&report) + &share_text(target);
+        print(format!("copied to {}: {text}", target.display()).as_bytes())?;
+    }
+    Ok(outcome_of_copy(&report))
+}
+
+fn stream(directory: &Path, room: &Path, json: bool) -> Printed {
+    if json || io::stdout().is_terminal() {
+        let remedy = "redirect it to a file, without --json and without a terminal (docker -t)";
+        return Err(Failure::usage("--tar writes an archive to stdout", remedy));
+    }
+    let staging = tar::Staging::within(room).map_err(|why| {
+        Failure::failed(
+            format!("{}: {why}", room.display()),
+            "name another directory; the image has /backup",
+        )
+    })?;
+    let report = copy(directory, &staging.path)?;
+    staging.write(&mut io::stdout().lock()).map_err(|why| {
+        Failure::failed(format!("the archive is not complete: {why}"), "repeat the backup")
+    })?;
+    let text = report_text(&report) + &share_text(&staging.path);
+    text.lines().for_each(|line| ringway_command::remark!("{line}"));
+    Ok(outcome_of_copy(&report))
+}
+
+fn copy(directory: &Path, target: &Path) -> Result<Report, Failure> {
     let mut looks = 0..CUT_LOOKS;
     let wait = || {
         if looks.start == CUT_LOOKS / 12 {
@@ -335,21 +375,24 @@ fn back_up(directory: &Path, target: &Path, json: bool) -> Printed {
         Some(split) => backup::back_up((directory, &split), target, wait),
         None => open(directory)?.copy_to(target),
     };
-    let report = copied.map_err(|error| {
+    copied.map_err(|error| {
         if is_of_kind(&error, ErrorKind::DirectoryNotEmpty) {
             return Failure::usage(error, "name an empty one, or one that does not exist");
         }
+        if [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem]
+            .iter()
+            .any(|it| is_of_kind(&error, *it))
+        {
+            return Failure::failed(error, WRITABLE);
+        }
         failure(error, "the copy is not complete")
-    })?;
-    if json {
-        print_document(&report_document(&report))?;
-    } else {
-        let text = report_text(&report) + &share_text(target);
-        print(format!("copied to {}: {text}", target.display()).as_bytes())?;
-    }
+    })
+}
+
+fn outcome_of_copy(report: &Report) -> Outcome {
     let places = several(report.damages.len() as u64, "damaged place");
     let remedy = "the original has the same damage; the copy has all other messages";
-    Ok(report.damages.first().map_or(Ok(()), |_| Err(Failure::failed(places, remedy))))
+    report.damages.first().map_or(Ok(()), |_| Err(Failure::failed(places, remedy)))
 }
 
 /// Returns a line if a directory has only some of the Raft groups of its cluster.

@@ -26,7 +26,7 @@ use ringway_shards::storage::groups::{self, Replicas, path_of, replica_in};
 use ringway_shards::storage::inspect::{Found, Report, Snapshot, create_empty};
 use ringway_shards::storage::private;
 use ringway_shards::storage::replicated::{DISCARD, VOTE};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, Error};
 use std::os::unix::fs::FileExt;
@@ -41,7 +41,8 @@ const NOT_RUNNING: &str = "a split cluster is backed up from a running host, bec
     leader can find a common end of all Raft groups";
 const NO_CUT: &str = "the cluster has found no common end of its Raft groups that this host has: \
     `ringway cluster ls` shows whether it serves, and whether this host is behind; if its hosts \
-    store different groups, all of them have to begin their backups within a minute";
+    store different groups, begin the backups at the same time, on hosts that have all groups \
+    together";
 
 /// Returns how the partitions of a host's directory are split, if they are.
 pub fn split_of(directory: &Path) -> Option<Split> {
@@ -136,7 +137,8 @@ pub fn merge(directory: &Path, others: &[PathBuf]) -> Result<Vec<u8>, StorageErr
     for other in others {
         let (its_roster, its_mark) = origin(other)?;
         if (its_roster.cluster, &its_mark) != (roster.cluster, &mark) {
-            let why = "this is from another cluster or another backup than the first directory";
+            let why = "this is from another cluster or another backup than the first directory; \
+                only backups that were begun together have a common end";
             return Err(StorageError::at(other)(Error::other(why)));
         }
     }
@@ -151,10 +153,15 @@ pub fn merge(directory: &Path, others: &[PathBuf]) -> Result<Vec<u8>, StorageErr
             None => lost.push(group),
             Some((_, host)) if host == directory => {}
             Some((_, host)) => groups::replace((directory, group), |new| {
-                Snapshot::open(&path_of(host, group))?.copy_beside(new, &mut copies).map(drop)
+                // The directories may be on different file systems, whose inodes have equal numbers.
+                let of_host = copies.entry(host).or_default();
+                Snapshot::open(&path_of(host, group))?.copy_beside(new, of_host).map(drop)
             })?,
         }
-        copies.values_mut().for_each(|copy| rename_copy(copy, &path_of(directory, group)));
+        copies
+            .values_mut()
+            .flat_map(BTreeMap::values_mut)
+            .for_each(|copy| rename_copy(copy, &path_of(directory, group)));
         replicas.extend(replica_in(directory, group).map(|id| (group, id)));
     }
     groups::list(directory, &replicas).map(|()| lost)
@@ -197,9 +204,9 @@ fn open_at_cut(
                 break cut;
             }
         };
-        let own = Vec::from_iter((1..).zip(cut.ends.clone()).filter(|(_, end)| end.index > 0));
-        let mut groups = Vec::new();
-        while let Some((group, end)) = own.get(groups.len()).copied() {
+        let own = (1..).zip(cut.ends.clone()).filter(|(_, end)| end.index > 0);
+        let (mut own, mut groups) = (VecDeque::from_iter(own), Vec::new());
+        while let Some((group, end)) = own.pop_front() {
             let files = Snapshot::open(&path_of(directory, group))?;
             let headers = files.files().iter().map(|file| file.stored.header);
             let base = headers.filter(|it| it.kind == FileKind::Checkpoint).map(|it| it.number);
@@ -207,7 +214,11 @@ fn open_at_cut(
                 |it: &Found<'_>| (it.header.index, it.header.term) == (end.index, end.term);
             match base.max().unwrap_or(0) {
                 base if base > end.index => continue 'again,
-                base if base < end.index && !files.replica()?.entries.iter().any(is_end) => wait()?,
+                base if base < end.index && !files.replica()?.entries.iter().any(is_end) => {
+                    // The other groups go first, before their next checkpoints pass the cut.
+                    own.push_back((group, end));
+                    wait()?;
+                }
                 _ => groups.push((group, files)),
             }
         }

@@ -81,9 +81,8 @@ class Host:
 def of_compose(document):
     for name, service in document["services"].items():
         assert "depends_on" not in service
-        (volume,) = service["volumes"]
-        source, target = volume.split(":")
-        mounts = {target: WORK / source}
+        volumes = (volume.split(":") for volume in service["volumes"])
+        mounts = {target: WORK / source for source, target in volumes}
         for secret in service["secrets"]:
             mounts[f"/run/secrets/{secret}"] = WORK / document["secrets"][secret]["file"]
         health = service["healthcheck"]["test"][2:]
@@ -105,7 +104,7 @@ def of_kubernetes(*documents):
     assert variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name"
     for number in range(spec["replicas"]):
         name = f"{hosts['metadata']['name']}-{number}"
-        sources = {"data": WORK / name, "secrets": SECRETS}
+        sources = {"data": WORK / name, "backup": WORK / f"{name}-backup", "secrets": SECRETS}
         mounts = {it["mountPath"]: sources[it["name"]] for it in container["volumeMounts"]}
         arguments = [it.replace(f"$({variable['name']})", name) for it in container["args"]]
         yield Host(f"{name}.{spec['serviceName']}", arguments, mounts)
@@ -164,6 +163,9 @@ def run(hosts):
     names = [host.name for host in hosts]
     queue(names, "declare", "jobs")
     queue(names, "put", "jobs", "kept")
+    assert "--pin=false" in first.arguments
+    backup = [PROGRAM, "data", "backup", first.mounts["/data"], first.mounts["/backup"], "--tar"]
+    subprocess.run(backup, check=True, stdout=subprocess.DEVNULL)
 
     # The founder loses its volume.
     first.process.kill()

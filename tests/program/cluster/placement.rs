@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -14,7 +15,7 @@ use ringway_protocol::name::{part_of, partition_of};
 use ringway_shards::plane::data::PARTITIONS;
 
 use super::{Cluster, until};
-use crate::command::run;
+use crate::command::{ringway, run};
 
 const GROUPS: u32 = 4;
 const MESSAGES: usize = 300;
@@ -255,6 +256,36 @@ fn the_backups_of_hosts_with_different_groups_are_merged_and_restored() {
     cluster.kill(0);
     assert!(merge(&cluster.data(1)).one_line(1).contains("another backup"));
     assert!(merge(&copies[1]).well().contains("has all Raft groups"));
+    cluster.start(0);
+    cluster.ask(0, "recover --accept-data-loss").well();
+    (1..=GROUPS).for_each(|group| cluster.check_backlog(group, 0));
+}
+
+#[test]
+fn the_archives_of_two_hosts_with_all_groups_restore_a_cluster_of_four() {
+    let mut cluster = Cluster::placed(4);
+    until("each host has its groups", || (1..=GROUPS).all(|it| cluster.hosts_of(it).len() == 3));
+    let both = [0, 1].map(|host| cluster.data(host));
+    let backups = both.each_ref().map(|data| {
+        let room = format!("{data}-room");
+        fs::create_dir_all(format!("{room}/ringway-backup-for-tar/interrupted")).expect("our own");
+        let archive = fs::File::create(format!("{data}.tar")).expect("the test's own file");
+        let backup =
+            ringway().args(["data", "backup", data, &room, "--tar"]).stdout(archive).spawn();
+        (backup.expect("the program starts"), room)
+    });
+    for (mut backup, room) in backups {
+        assert!(backup.wait().expect("it ends").success());
+        fs::remove_dir(room).expect("the backup has left nothing there");
+    }
+    (0..4).for_each(|host| cluster.erase(host));
+    for data in &both {
+        fs::create_dir(data).expect("the test's own folder");
+        let unpacked =
+            Command::new("tar").args(["-xf", &format!("{data}.tar"), "-C", data]).status();
+        assert!(unpacked.expect("every Debian has tar").success());
+    }
+    assert!(run(&["data", "merge", &both[0], &both[1]]).well().contains("has all Raft groups"));
     cluster.start(0);
     cluster.ask(0, "recover --accept-data-loss").well();
     (1..=GROUPS).for_each(|group| cluster.check_backlog(group, 0));
