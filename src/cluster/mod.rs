@@ -229,7 +229,7 @@ fn begin_split(server: &Server, request: &Value) -> Result<ClusterStatus, Failur
     loop {
         match answer {
             Ok(status) if status.groups > 0 => return Ok(status),
-            Ok(_) => waiting.pause(Ok("the hosts prepare the split".into()))?,
+            Ok(_) => waiting.pause(Ok("the hosts are splitting the cluster".into()))?,
             Err(setback) => match (server.look(), setback) {
                 (Ok(status), _) if request["groups"] == status.groups => return Ok(status),
                 (_, Setback::Lasting(refusal)) => return Err(refusal),

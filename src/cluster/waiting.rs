@@ -4,6 +4,8 @@
 //! when no host has worked on its change for a while.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use ringway_gateway::proto::{ClusterMember, ClusterStatus};
@@ -18,37 +20,44 @@ use crate::terminal::line as plain_text;
 const NOTE: Duration = Duration::from_secs(5);
 pub const BUSY: &str = "the host does not answer yet, and may be restoring its queues";
 
-/// What the hosts are doing, or else the end of a sentence about the change that says what is wrong.
+/// What the hosts are doing, or else what is wrong with the change, as the end of a sentence.
 pub type Work = Result<String, String>;
 
-/// When the hosts were last seen at work, and when that was last reported.
+/// When the hosts were last seen at work, and what they are doing.
 pub struct Waiting {
     worked: Instant,
-    noted: Instant,
+    work: Arc<Mutex<Option<String>>>,
 }
 
 impl Waiting {
+    /// Reports the work until this is dropped. A thread does that, since a busy host can hold a
+    /// request for long.
     pub fn new() -> Self {
-        Self { worked: Instant::now(), noted: Instant::now() }
+        let work = Arc::<Mutex<Option<String>>>::default();
+        let watched = Arc::downgrade(&work);
+        let report = move || loop {
+            thread::sleep(NOTE);
+            let Some(work) = watched.upgrade() else { return };
+            work.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(|it| note(it));
+        };
+        if thread::Builder::new().spawn(report).is_err() {
+            note("the change has begun");
+        }
+        Self { worked: Instant::now(), work }
     }
 
     /// Pauses until the next look, or gives up.
     pub fn pause(&mut self, work: Work) -> Outcome {
+        *self.work.lock().unwrap_or_else(PoisonError::into_inner) = work.clone().ok();
         match work {
-            Ok(work) => {
-                self.worked = Instant::now();
-                if self.noted.elapsed() > NOTE {
-                    note(&work);
-                    self.noted = self.worked;
-                }
-            }
+            Ok(_) => self.worked = Instant::now(),
             Err(why) if self.worked.elapsed() > PATIENCE => {
                 let remedy = "`ringway cluster ls` shows which host is missing or behind";
                 return Err(Failure::failed(format!("the change has begun, but {why}"), remedy));
             }
             Err(_) => {}
         }
-        std::thread::sleep(LOOK);
+        thread::sleep(LOOK);
         Ok(())
     }
 }

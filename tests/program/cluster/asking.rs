@@ -1,10 +1,12 @@
 //! `ringway cluster` with lists of addresses, unusual tokens, and servers that are not Ringway.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
+use std::process::Stdio;
 use std::thread;
 
 use super::{Cluster, ask};
+use crate::command::ringway;
 
 /// In place of a response: the connection stays open until the program ends it.
 const SILENCE: &str = "silence";
@@ -89,11 +91,14 @@ fn a_split_reports_its_progress_and_its_true_result() {
         )
     };
     let (plain, done) = (status(0, ""), status(2, r#","groups":[1,2],"partitions":[0,1]"#));
-    let mut turns = vec![plain.clone(), "no HTTP\r\n".into(), SILENCE.into()];
-    turns.extend(vec![status(2, ""); 55].into_iter().chain(vec![done; 99]));
-    let finished = ask(&scripted(turns), "split 2 --connect-timeout 1s");
-    assert!(finished.stderr.contains("continues if you press Ctrl-C"), "{finished:?}");
-    finished.well();
+    let turns = vec![plain.clone(), "no HTTP\r\n".into(), SILENCE.into(), status(2, "")];
+    ask(&scripted([turns, vec![done; 99]].concat()), "split 2 --connect-timeout 1s").well();
+    let (mut command, holding) = (ringway(), scripted(vec![plain.clone(), SILENCE.into()]));
+    command.args(["cluster", "split", "2", "--address", &holding]).stderr(Stdio::piped());
+    let mut waiting = command.spawn().expect("the program starts");
+    let note = BufReader::new(waiting.stderr.take().expect("it is piped")).lines().next();
+    waiting.kill().and_then(|()| waiting.wait()).expect("it is our child");
+    assert!(note.is_some_and(|it| it.expect("text").contains("are splitting")));
     let refusal = response("409 Conflict", r#"{"detail":"b:7310 has no hard links"}"#);
     let refused = ask(&scripted(vec![plain.clone(), refusal, plain]), "split 2");
     assert!(refused.code == Some(1) && refused.stderr.contains("no hard links"), "{refused:?}");
