@@ -21,7 +21,8 @@ FROM scratch
 COPY --from=build /image /
 USER 65532:65532
 # With pinned shards, all containers of a machine would take the same first CPUs.
-ENV RINGWAY_LISTEN=0.0.0.0:7311 RINGWAY_SHARD_PORTS=none RINGWAY_DATA=/data RINGWAY_PIN=false
+ENV RINGWAY_LISTEN=0.0.0.0:7311 RINGWAY_SHARD_PORTS=none RINGWAY_DATA=/data
+ENV RINGWAY_PIN_SHARDS=false
 VOLUME /data
 EXPOSE 7311
 STOPSIGNAL SIGTERM

@@ -14,7 +14,7 @@ x-host: &host
     - --shards=1
     # The hosts share their CPUs with each other and with the clients.
     - --spin=0s
-    - --pin=false
+    - --pin-shards=false
     - --cluster-listen=0.0.0.0:7310
     - --cluster-hosts=ringway-1,ringway-2,ringway-3
     - --cluster-secret-file=/run/secrets/cluster.secret

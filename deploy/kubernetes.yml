@@ -81,7 +81,7 @@ spec:
             - --shard-ports=none
             - --shards=2
             # The pod shares the CPUs of its node.
-            - --pin=false
+            - --pin-shards=false
             # Until the Service has learnt that the pod ends, it still sends connections there.
             - --stop-delay=5s
             # The pod's own name need not resolve yet, since it listens on all addresses.

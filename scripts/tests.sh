@@ -26,8 +26,7 @@ if [[ ${1:-} == others ]]; then
   patterns+=(_is_written browser::)
   skip _is_written # these two only write the samples of a new format
   needs namespaces while_hosts_fail a_peer_that_vanishes starts_before_its_network two_load_hosts \
-    form_in_namespaces a_disk_that_fills_up room::dead_letters room::jobs room::errors sqs:: \
-    names_do_not_resolve
+    _in_namespaces a_disk_that_fills_up room::dead_letters room::jobs room::errors sqs::
   needs loop-devices data::disks::
   needs root hosts::few_threads hosts::root_does
   needs btrfs on_btrfs

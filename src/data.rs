@@ -33,8 +33,8 @@ const CUT_LOOK: Duration = Duration::from_millis(50);
 const CUT_LOOKS: u32 = 1_200;
 const WAITS_FOR_CUT: &str = "waiting up to a minute until all Raft groups are served, and until \
     backups have begun on hosts that have all groups together";
-const WRITABLE: &str = "run this as the server's user, who has to be able to write the target, and \
-    in a split cluster the data directory; the image has /backup";
+const WRITABLE: &str = "a backup writes to its target, for which the image has /backup, and in a \
+    split cluster to the data directory";
 
 const EXAMPLES: &str = "\
 Examples:

@@ -115,9 +115,9 @@ pub struct Flags {
 
     /// Pin each shard to a CPU; false suits containers that share their CPUs, and has no effect
     /// with --cpus [default: true]
-    #[arg(long, env = "RINGWAY_PIN", value_name = "BOOL", value_parser = switch,
+    #[arg(long, env = "RINGWAY_PIN_SHARDS", value_name = "BOOL", value_parser = switch,
         num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pin: Option<bool>,
+    pin_shards: Option<bool>,
 
     /// First of the shards' own ports: a port, 0 for any, next, or none [default: next]
     #[arg(long, value_name = "PORT", env = "RINGWAY_SHARD_PORTS")]

@@ -108,7 +108,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
         Some(shards) => (shards, None),
         None => fit_shards(count_shards(&config.plane.cpus, &cpus), &config.plane),
     };
-    let pins = settings.pin || !config.plane.cpus.is_empty();
+    let pins = settings.pin_shards || !config.plane.cpus.is_empty();
     Pinning::choose(if pins { Pinning::Preferred } else { Pinning::Off });
     if arguments.print_config {
         settings.shards = ShardCount::Exactly(shards as u64);

@@ -37,7 +37,7 @@ pub struct Settings {
     pub sqs_account: String,
     pub shards: ShardCount,
     pub cpus: CpuList,
-    pub pin: bool,
+    pub pin_shards: bool,
     pub shard_ports: ShardPorts,
     pub advertise: String,
     #[serde(skip_serializing)]
@@ -102,7 +102,7 @@ impl Default for Settings {
             sqs_account: front::ACCOUNT.to_owned(),
             shards: ShardCount::Auto,
             cpus: CpuList::default(),
-            pin: true,
+            pin_shards: true,
             shard_ports: ShardPorts::Next,
             advertise: String::new(),
             token: None,

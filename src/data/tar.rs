@@ -20,7 +20,7 @@ pub struct Staging {
 }
 
 impl Staging {
-    /// Takes a place in a directory, and deletes the copy that an interrupted backup has left there.
+    /// Takes a place in a directory, and deletes the copy of an interrupted backup there.
     pub fn within(directory: &Path) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let (lock, path) = (File::open(directory)?, directory.join("ringway-backup-for-tar"));

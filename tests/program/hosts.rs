@@ -167,8 +167,8 @@ fn shards_are_pinned_unless_that_is_off_and_also_to_isolated_cpus() {
     let all = format_cpu_list(&cpus);
     for (inherited, flags, expected) in [
         (&all, &[][..], &first),
-        (&all, &["--pin=false"], &all),
-        (&all, &["--pin=false", "--cpus", &last], &last),
+        (&all, &["--pin-shards=false"], &all),
+        (&all, &["--pin-shards=false", "--cpus", &last], &last),
         // An isolated CPU is in the cpuset, but not in the mask with which a process starts.
         (&first, &["--cpus", &last], &last),
     ] {
@@ -181,8 +181,8 @@ fn shards_are_pinned_unless_that_is_off_and_also_to_isolated_cpus() {
         let shard = states.find(|it| it.starts_with("Name:\tshard-0\n")).expect("it has a shard");
         assert!(shard.contains(&format!("Cpus_allowed_list:\t{expected}\n")), "{flags:?}: {shard}");
     }
-    let printed = run(&["serve", "--pin=false", "--print-config"]).well();
-    assert!(printed.contains("pin = false") && printed.contains("cpus = \"\""), "{printed}");
+    let printed = run(&["serve", "--pin-shards=false", "--print-config"]).well();
+    assert!(printed.contains("pin_shards = false") && printed.contains("cpus = \"\""), "{printed}");
 }
 
 #[test]

@@ -153,7 +153,7 @@ pub fn merge(directory: &Path, others: &[PathBuf]) -> Result<Vec<u8>, StorageErr
             None => lost.push(group),
             Some((_, host)) if host == directory => {}
             Some((_, host)) => groups::replace((directory, group), |new| {
-                // The directories may be on different file systems, whose inodes have equal numbers.
+                // The inodes of different file systems can have equal numbers.
                 let of_host = copies.entry(host).or_default();
                 Snapshot::open(&path_of(host, group))?.copy_beside(new, of_host).map(drop)
             })?,

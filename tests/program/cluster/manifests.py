@@ -163,7 +163,7 @@ def run(hosts):
     names = [host.name for host in hosts]
     queue(names, "declare", "jobs")
     queue(names, "put", "jobs", "kept")
-    assert "--pin=false" in first.arguments
+    assert "--pin-shards=false" in first.arguments
     backup = [PROGRAM, "data", "backup", first.mounts["/data"], first.mounts["/backup"], "--tar"]
     subprocess.run(backup, check=True, stdout=subprocess.DEVNULL)
 

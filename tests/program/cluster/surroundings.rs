@@ -69,7 +69,7 @@ fn hosts_in_a_small_control_group_continue_with_the_cpus_that_remain() {
 
 #[ignore = "needs namespaces"]
 #[test]
-fn hosts_open_all_kinds_of_connections_while_names_do_not_resolve() {
+fn hosts_in_namespaces_open_all_kinds_of_connections_while_names_do_not_resolve() {
     let mut cluster = Cluster::new(&["--cluster-hosts=host0,host1,host2"]);
     let folder = cluster.folder.path().to_owned();
     let write = |name, text: &str| fs::write(folder.join(name), text).expect("the test's own file");

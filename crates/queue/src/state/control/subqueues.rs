@@ -272,7 +272,7 @@ impl Subqueues {
         self.add(priority, ready, segments, piece, Priority::append);
     }
 
-    /// Ends the turns that another store has given to these messages. Otherwise the first take after
+    /// Ends the turns that the leader has given to these messages. Otherwise the first take after
     /// a failover would have to skip all their entries.
     pub fn unlist(&mut self, ready: &Ready, segments: &Segments, piece: Piece) {
         let order = self.priorities.get_mut(priority_of(piece.sequence));
