@@ -10,6 +10,7 @@
 //! | `recovering` | how a cluster or a group continues whose majority is lost |
 //! | `upgrades` | when the log may have changes of a newer format |
 //! | `health` | which hosts should lead no partitions |
+//! | `readiness` | whether this host has its data |
 //! | `balancing` | the layouts of a cluster that is not split |
 //! | `splitting` | how group 0 gives its partitions to further groups |
 //! | `survey` | what the hosts report of these groups |
@@ -28,6 +29,7 @@ mod membership;
 mod moves;
 mod placing;
 mod progress;
+mod readiness;
 mod recovering;
 mod requests;
 mod splitting;
@@ -43,6 +45,7 @@ use crate::group::GroupState;
 use crate::jobs::{Done, Job};
 use crate::limits::{PARTING_TICKS, SILENT_TICKS, UPKEEP_TICKS};
 use crate::node::{Node, NodeConfig, Output};
+use crate::refusals;
 use crate::wire::{Body, Envelope, LayoutId};
 use progress::{Progress, conflict};
 use ringway_gateway::cluster::{Answer, Request, Survey};
@@ -60,6 +63,7 @@ pub struct Coordinator {
     hosting: hosting::Hosting,
     summaries: gathering::Summaries,
     backup: cuts::Backup,
+    readiness: readiness::Readiness,
     lead: Lead,
 }
 
@@ -89,7 +93,8 @@ impl Coordinator {
         }
         node.host_report_mut().zone = zone;
         let (hosting, summaries, backup, lead) = Default::default();
-        Ok(Self { node, requests, hosting, summaries, backup, lead })
+        let readiness = readiness::Readiness::new(&node);
+        Ok(Self { node, requests, hosting, summaries, backup, readiness, lead })
     }
 
     /// Returns the node of group 0.
@@ -182,7 +187,7 @@ impl Coordinator {
     /// Does everything that follows from the calls since the last one. The shards wake `waker` when
     /// they have a proposal.
     pub fn advance(&mut self, waker: &Waker) -> (Output, ForGroups) {
-        let Self { node, requests, hosting, summaries, backup, lead } = self;
+        let Self { node, requests, hosting, summaries, backup, readiness, lead } = self;
         lead.follow_term(node);
         node.take_proposals();
         lead.health.hear_complaints(node);
@@ -213,6 +218,7 @@ impl Coordinator {
         if !node.is_split() || hosting.has_groups() {
             node.plan_checkpoint();
         }
+        readiness.update(node, hosting);
         (node.take_output(), hosting.take_output())
     }
 
@@ -221,9 +227,16 @@ impl Coordinator {
         status::route(&self.node, self.lead.lacks_group_leader(&self.node, &self.hosting))
     }
 
-    /// Returns why a follower is not ready, although it passes its clients on to the leader.
-    pub fn ailment(&self) -> Option<Rejection> {
-        status::ailment(&self.node)
+    /// Returns why this host is not ready, although it serves its clients on this route.
+    pub fn ailment(&self, route: &Route) -> Option<Rejection> {
+        let lacks_data = (!self.readiness.has_data()).then_some(refusals::BEHIND);
+        match route {
+            Route::Leader(_) => status::ailment(&self.node).or(lacks_data),
+            Route::Here => lacks_data,
+            // Shards that stop may still answer.
+            Route::Wait => lacks_data.filter(|_| self.node.led_layout().is_some()),
+            Route::Refuse(_) => None,
+        }
     }
 
     /// Returns the cluster as this host sees it.

@@ -43,6 +43,8 @@ pub struct GroupState {
     pub(crate) holding: Holding,
     /// That of its roster; 0 before it has one.
     pub(crate) cluster: u64,
+    /// Whether it has been up to date since its start.
+    pub(crate) has_caught_up: bool,
     pub(crate) is_outdated: bool,
     pub(crate) is_full: bool,
     pub(crate) is_stalled: bool,
@@ -59,6 +61,7 @@ pub struct Group {
     steer: Steer,
     /// The report that the coordinator last got, and whether the node had stopped.
     told: (GroupReport, bool),
+    has_caught_up: bool,
 }
 
 impl Group {
@@ -67,7 +70,8 @@ impl Group {
     /// # Errors
     /// See [`StorageError`].
     pub fn open(config: NodeConfig) -> Result<Self, StorageError> {
-        Ok(Self { node: Node::open(config)?, steer: Steer::default(), told: Default::default() })
+        let (steer, told, has_caught_up) = Default::default();
+        Ok(Self { node: Node::open(config)?, steer, told, has_caught_up })
     }
 
     /// Returns its node.
@@ -217,12 +221,15 @@ impl Group {
         let report = self.node.group_report(self.followed_version());
         let (has_stopped, node) = (self.node.has_stopped(false), &mut self.node);
         let before = std::mem::replace(&mut self.told, (report, has_stopped));
-        (node.take_news().of_node || before != (report, has_stopped)).then_some(())?;
+        let catches_up = !self.has_caught_up && node.is_up_to_date();
+        self.has_caught_up |= catches_up;
+        (node.take_news().of_node || catches_up || before != (report, has_stopped)).then_some(())?;
         let members = node.roster().members.iter().filter(|_| node.is_leader());
         Some(Box::new(GroupState {
             report,
             holding: node.holding(),
             cluster: node.roster().cluster,
+            has_caught_up: self.has_caught_up,
             is_outdated: node.excluded() == Some(refusals::OUTDATED),
             is_full: node.lacks_room(),
             is_stalled: node.is_stalled(),

@@ -245,6 +245,10 @@ impl Cluster for Handle {
         let _ = self.events.try_send(Event::Ask(request, reply));
     }
 
+    fn ailment(&self) -> Option<Rejection> {
+        *self.ailment.borrow()
+    }
+
     fn survey(&self) -> Arc<Survey> {
         self.survey.borrow().clone()
     }

@@ -46,6 +46,8 @@ pub const NEEDED_AGAIN_TICKS: u64 = 6_000;
 
 /// Members of a cluster. The leader sends each change to all of them.
 pub const MEMBERS_MAX: usize = 9;
+/// Replicas with which a group survives the loss of a host.
+pub const REPLICAS_MIN: usize = 3;
 /// Bytes of the name of a zone, as of a label in Kubernetes.
 pub const ZONE_BYTES_MAX: usize = 63;
 /// Raft groups of a split cluster, beside group 0. Each has four threads on each host.

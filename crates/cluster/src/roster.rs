@@ -106,7 +106,7 @@ pub struct Member {
     /// Whether the leader has to remove it.
     #[prost(bool, tag = 4)]
     pub is_leaving: bool,
-    /// The members that leave when this one becomes a voter.
+    /// The members that leave when this one has caught up.
     #[prost(fixed64, repeated, tag = 5)]
     pub replaces: Vec<u64>,
     /// In a further group, the id of its host if that is another one; otherwise 0.
@@ -216,6 +216,7 @@ impl Roster {
     /// Returns the roster without a member.
     pub fn without(mut self, id: u64) -> Self {
         self.members.retain(|member| member.id != id);
+        self.members.iter_mut().for_each(|member| member.replaces.retain(|old| *old != id));
         self.removed.push(id);
         self
     }

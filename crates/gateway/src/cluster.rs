@@ -6,7 +6,7 @@ use ringway_proto::{
     ClusterStatus, JoinClusterRequest, LeaveClusterRequest, MoveLeaderRequest,
     RecoverClusterRequest, SplitClusterRequest,
 };
-use ringway_protocol::Code;
+use ringway_protocol::{Code, Rejection};
 use ringway_shards::path::dispatch::Proxy;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, TryRecvError, channel};
@@ -20,6 +20,11 @@ const ADDRESS_BYTES_MAX: usize = 259;
 pub trait Cluster: Proxy {
     /// Takes a request without waiting. `reply` gets the answer or is dropped.
     fn ask(&self, request: Request, reply: Sender<Answer>);
+
+    /// Returns why the host is not ready, although it serves.
+    fn ailment(&self) -> Option<Rejection> {
+        None
+    }
 
     /// Returns what the host knew a moment ago, without waiting.
     fn survey(&self) -> Arc<Survey> {

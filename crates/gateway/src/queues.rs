@@ -199,7 +199,10 @@ impl Queues {
             return Err(Refused::new(Code::Draining, "the server is going down"));
         }
         self.check_leader()?;
-        self.session.turned_away().or(self.session.unready()).map_or(Ok(()), |why| Err(why.into()))
+        // The client of another host asks about that one.
+        let host = self.shard.cluster.as_ref().filter(|_| !self.session.is_remote());
+        let unready = host.map_or(self.session.unready(), |host| host.ailment());
+        self.session.turned_away().or(unready).map_or(Ok(()), |why| Err(why.into()))
     }
 
     /// Returns true if this host is about to stop, and the client has connected to it.

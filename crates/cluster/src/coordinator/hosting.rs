@@ -128,6 +128,17 @@ impl Hosting {
         self.arranged.is_some()
     }
 
+    /// Returns true if the groups in which this host votes have caught up since its start. Those
+    /// without a leader cannot, and must not keep clients from the others.
+    pub fn have_caught_up(&self, node: &Node) -> bool {
+        let is_absent = |group: u8| {
+            node.layout()
+                .is_some_and(|it| it.absences.iter().any(|it| it.group == u32::from(group)))
+        };
+        let has_caught_up = |group| self.states.get(&group).is_some_and(|it| it.has_caught_up);
+        stored_groups(node, node.id()).into_iter().all(|it| has_caught_up(it) || is_absent(it))
+    }
+
     /// Returns true if a majority has confirmed this offer of a group.
     pub fn is_confirmed(&self, group: u8, offer: LayoutId) -> bool {
         let report = self.states.get(&group).map(|state| state.report);

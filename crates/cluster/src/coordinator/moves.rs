@@ -84,6 +84,7 @@ pub fn moves(node: &Node) -> Vec<GroupMove> {
             let (host, replaces) = (Some(it.host), Some(it.replaces));
             let unfit = node.roster().member(it.host).and_then(|member| unfit(node, member));
             match it.is_leaving {
+                true if placement.replicas.iter().any(|new| new.replaces == it.host) => {}
                 true => add(Move { group, from: host, to: None }, "leaving", stuck(group)),
                 false => {
                     add(Move { group, from: replaces, to: host }, "copying", stuck(group).or(unfit))
@@ -108,7 +109,9 @@ pub fn plan(node: &Node, placements: &[Placement], with_leaders: bool) -> Plan {
         Site { id, is_leaving, zone: zone.cloned().unwrap_or_default() }
     };
     let seen = if with_leaders { seen(node) } else { Vec::new() };
-    let members = node.roster().members.iter().filter(|it| it.is_voter || it.is_leaving);
+    let leaves = |id: &u64| node.roster().member(*id).is_some_and(|member| member.is_leaving);
+    let counts = |it: &&Member| it.is_voter || it.is_leaving || it.replaces.iter().any(leaves);
+    let members = node.roster().members.iter().filter(counts);
     Plan {
         sites: members.map(site).collect(),
         groups: placements.iter().map(Placement::next_hosts).collect(),
@@ -150,6 +153,11 @@ fn begin_move(node: &Node, Move { group, from, to }: Move, placement: &mut Place
     log::info!("the Raft group {} moves from {old} to {new}", group + 1);
     if let Some(host) = to {
         let (id, replaces) = (node.new_id(group), from.unwrap_or(0));
+        // The replica of a lost host must not vote beside that of its replacement.
+        let is_replaced = node.roster().members.iter().any(|it| it.replaces.contains(&replaces));
+        if is_replaced && !node.is_reachable(replaces) {
+            placement.replicas.iter_mut().for_each(|it| it.is_leaving = it.host == replaces);
+        }
         return placement.replicas.push(Replica { id, host, replaces, ..Replica::default() });
     }
     placement.replicas.iter_mut().for_each(|it| it.is_leaving = Some(it.host) == from);

@@ -82,8 +82,8 @@ impl Requests {
         answer(node, asker, status.ok_or((code, sentence)));
     }
 
-    /// Answers the requests that have taken effect, were refused, or are late. `carry_out` takes the
-    /// next step of one, and returns the status when it has taken effect.
+    /// Answers the requests that have taken effect, were refused, or are late. `carry_out` takes
+    /// the next step of one, and returns the status when it has taken effect.
     pub fn answer_all(
         &mut self,
         node: &mut Node,

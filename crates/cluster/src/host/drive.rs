@@ -216,7 +216,7 @@ fn ticks() -> Interval {
 impl Front {
     fn publish_route(&mut self, coordinator: &mut Coordinator) {
         let (route, node) = (coordinator.route(), coordinator.node());
-        let ailment = coordinator.ailment().filter(|_| matches!(route, Route::Leader(_)));
+        let ailment = coordinator.ailment(&route);
         if *self.ailments.borrow() != ailment {
             self.ailments.send_replace(ailment);
         }

@@ -195,7 +195,7 @@ impl Node {
             return;
         }
         // This host was elected while its removal was on the way.
-        if self.is_leader() && self.roster.member(self.id()).is_none() {
+        if self.is_leader() && self.roster.voters().all(|voter| voter.id != self.id()) {
             self.step_down();
         }
         // The next start has to know that this roster is committed.

@@ -5,39 +5,56 @@
 
 use super::Node;
 use crate::roster::{Member, Roster};
-use crate::wire;
+use crate::wire::{self, Report};
 use bytes::Bytes;
 use prost::Message;
 
 impl Node {
     /// Takes the next step: lets a member vote that has caught up, or removes one that has to
-    /// leave.
+    /// leave. A member that is down loses its vote before its successor gets one. Otherwise the
+    /// failure of the successor would count twice.
     pub(crate) fn change_members(&mut self) {
         // A split cluster of format 10 does not note which groups a member has.
         if !self.may_change_roster() || self.is_split() && self.roster.placements().is_empty() {
             return;
         }
+        let members = &self.roster.members;
         let is_ready = |it: &Member| !it.is_voter && !it.is_leaving && self.has_caught_up(it.id);
-        if let Some(place) = self.roster.members.iter().position(is_ready) {
-            let mut roster = self.roster.clone();
-            roster.members[place].is_voter = true;
-            let replaced = std::mem::take(&mut roster.members[place].replaces);
-            return self.propose_roster(&roster.with_leaving(&replaced));
+        let ready = members.iter().position(is_ready);
+        let replaced = ready.map_or(&[][..], |place| &members[place].replaces);
+        let is_gone = |it: &Member| {
+            it.is_voter && (it.is_leaving || replaced.contains(&it.id)) && !self.is_reachable(it.id)
+        };
+        let gone = members.iter().position(|it| is_gone(it) && self.can_do_without(it.id));
+        if let Some(place) = gone.or(ready) {
+            let mut roster = self.roster.clone().with_leaving(replaced);
+            roster.members[place].is_voter = gone.is_none();
+            return self.propose_roster(&roster);
         }
-        // A host that has just failed still counts as reachable. One that has the last roster was
-        // there after the request.
-        let noted = self.core.raft.pending_conf_index;
-        let leaving = self.roster.members.iter().filter(|member| member.is_leaving);
+        let leaving = members.iter().filter(|member| member.is_leaving);
         for id in leaving.map(|member| member.id).collect::<Vec<_>>() {
-            let rest = self.roster.clone().without(id);
             if id == self.id() {
                 self.successor().into_iter().for_each(|to| self.move_lead(to));
-            } else if rest.has_majority(|id| self.is_reachable(id) && self.copied_by(id) >= noted)
+            } else if self.can_do_without(id)
                 && self.roster.placements().iter().all(|group| group.on(id).is_none())
             {
-                return self.propose_roster(&rest);
+                return self.propose_roster(&self.roster.clone().without(id));
             }
         }
+    }
+
+    /// A host that has just failed still counts as reachable. One that has the last roster was
+    /// there after the request.
+    fn can_do_without(&self, id: u64) -> bool {
+        let is_there = |id| self.is_reachable(id) && self.copied_by(id) >= self.roster_index();
+        self.roster.clone().without(id).has_majority(is_there)
+    }
+
+    /// Returns true if this node leads, or has applied what the leader had at its last report.
+    pub(crate) fn is_up_to_date(&self) -> bool {
+        let report = self.leader().and_then(|leader| self.host_report(leader));
+        let has_its_log = |it: &Report| !it.version.is_empty() && self.applied() >= it.last_index;
+        self.is_leader() || report.is_some_and(has_its_log)
     }
 
     /// A leader changes the roster only after an entry of its own term is committed. Before that,

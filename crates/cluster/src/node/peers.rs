@@ -69,7 +69,8 @@ impl Node {
             self.send_to(address.clone(), from, Body::Outdated(run));
             return false;
         }
-        if peer.run != run {
+        let has_started = peer.run != run;
+        if has_started {
             (peer.report.number, peer.report.groups) = (0, Vec::new());
         }
         (peer.run, peer.heard_at, peer.is_connected) = (run, self.now, true);
@@ -82,6 +83,10 @@ impl Node {
             let corrects =
                 from == self.core.raft.leader_id && matches!(envelope.body, Some(Body::Report(_)));
             self.config.archive.folder().timeline().hear(ns, corrects);
+        }
+        if has_started && self.roster.member(from).is_some() {
+            // It is not ready before it knows how far the others are.
+            self.report_now();
         }
         true
     }
