@@ -251,6 +251,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.member }} is down, or its disk is full or stalled: see `ringway cluster ls`"
+      - alert: RingwayMemberSick
+        expr: ringway_member_sick == 1 unless on (job, instance) ringway:repeats
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.member }} fails or stalls again and again: see `ringway cluster ls`"
+      - alert: RingwayLinkBroken
+        expr: ringway_link_broken == 1 unless on (job, instance) ringway:repeats
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.from }} does not reach {{ $labels.to }}: check the network between them"
       - alert: RingwayMemberBehind
         # A member that keeps up lacks only the entries that are on their way.
         expr: >

@@ -3885,6 +3885,18 @@ pub struct ClusterMember {
     /// Its --cluster-zone.
     #[prost(string, tag = "13")]
     pub zone: ::prost::alloc::string::String,
+    /// Whether it fails or stalls again and again.
+    #[prost(bool, tag = "14")]
+    pub sick: bool,
+    /// After a failure: for how long it has to stay well before it leads partitions again.
+    #[prost(uint64, tag = "15")]
+    pub rest_ms: u64,
+    /// During that time: what was last wrong with it.
+    #[prost(string, tag = "16")]
+    pub last_failure: ::prost::alloc::string::String,
+    /// The addresses of members that are up, but whose messages do not reach it.
+    #[prost(string, repeated, tag = "17")]
+    pub unheard: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod cluster_service_client {

@@ -4,6 +4,7 @@ use ringway_gateway::proto::{ClusterMember, ClusterStatus, GroupMove};
 
 use crate::failure::Outcome;
 use crate::output::{print, print_rows};
+use crate::terminal::line as plain_text;
 use crate::text::several;
 use crate::units::Size;
 
@@ -24,7 +25,25 @@ pub fn print_members(status: &ClusterStatus) -> Outcome {
     if status.members.iter().any(|member| !member.zone.is_empty()) {
         add("zone", |member| or_none(&member.zone));
     }
-    print_rows(&heading, 6, rows.into_iter())
+    print_rows(&heading, 6, rows.into_iter())?;
+    let findings = status.members.iter().flat_map(|member| findings(status, member));
+    findings.for_each(|finding| ringway_command::remark!("{}", plain_text(&finding)));
+    Ok(())
+}
+
+/// Returns a sentence for each thing that is wrong with a member, and that its row does not show.
+fn findings(status: &ClusterStatus, member: &ClusterMember) -> Vec<String> {
+    let ClusterMember { address, last_failure, .. } = member;
+    let broken = |other| format!("{other} does not reach {address}: check the network between them");
+    let mut all = Vec::from_iter(member.unheard.iter().map(broken));
+    if member.sick {
+        all.push(format!("{address} fails again and again; the last time, {last_failure}"));
+    }
+    if status.balanced && member.reachable && member.rest_ms > 0 && member.partitions.is_empty() {
+        let seconds = member.rest_ms.div_ceil(1_000);
+        all.push(format!("{address} leads again in {seconds} s if it stays well"));
+    }
+    all
 }
 
 pub fn print_moves(moves: &[GroupMove]) -> Outcome {
@@ -56,10 +75,14 @@ fn or_none(text: &str) -> String {
 
 fn row(member: &ClusterMember) -> Vec<String> {
     let ClusterMember { address, role, clients, version, disk, .. } = member.clone();
-    let state = if member.reachable { "up" } else { "down" }.to_owned();
+    let state = match (member.reachable, member.sick) {
+        (false, _) => "down",
+        (true, true) => "sick",
+        (true, false) => "up",
+    };
     let stored = size(member.disk_bytes);
 
-    vec![address, role, state, clients, version, disk, stored, member.lag.to_string()]
+    vec![address, role, state.into(), clients, version, disk, stored, member.lag.to_string()]
 }
 
 /// Writes ascending numbers like `0-2,7`, and none as `-`.

@@ -47,6 +47,7 @@ use crate::limits::{PARTING_TICKS, SILENT_TICKS, UPKEEP_TICKS};
 use crate::node::{Node, NodeConfig, Output};
 use crate::refusals;
 use crate::wire::{Body, Envelope, LayoutId};
+use health::Health;
 use progress::{Progress, conflict};
 use ringway_gateway::cluster::{Answer, Request, Survey};
 use ringway_gateway::resources::Resources;
@@ -64,6 +65,7 @@ pub struct Coordinator {
     summaries: gathering::Summaries,
     backup: cuts::Backup,
     readiness: readiness::Readiness,
+    health: Health,
     lead: Lead,
 }
 
@@ -72,7 +74,6 @@ pub struct Coordinator {
 struct Lead {
     /// `None` while it follows.
     term: Option<u64>,
-    health: health::Health,
     balancing: balancing::Balancing,
     splitting: splitting::Splitting,
     placing: placing::Placing,
@@ -92,9 +93,9 @@ impl Coordinator {
             node.config().archive.require_groups(&replicas, split.count())?;
         }
         node.host_report_mut().zone = zone;
-        let (hosting, summaries, backup, lead) = Default::default();
+        let (hosting, summaries, backup, health, lead) = Default::default();
         let readiness = readiness::Readiness::new(&node);
-        Ok(Self { node, requests, hosting, summaries, backup, readiness, lead })
+        Ok(Self { node, requests, hosting, summaries, backup, readiness, health, lead })
     }
 
     /// Returns the node of group 0.
@@ -164,7 +165,7 @@ impl Coordinator {
 
     /// Lets a [tick](crate::limits::TICK) pass.
     pub fn tick(&mut self) {
-        let Self { node, lead, .. } = self;
+        let Self { node, health, lead, .. } = self;
         node.begin_tick();
         if node.is_split() && node.now().is_multiple_of(UPKEEP_TICKS) {
             node.output().jobs.push(Job::Backup(None));
@@ -173,11 +174,12 @@ impl Coordinator {
             return;
         }
         node.check_layout();
-        lead.follow_term(node);
+        lead.follow_term(node, health);
         tend_roster(node, &mut lead.placing);
         node.watch_disks();
+        health.tick(node);
         if node.is_leader() {
-            lead.watch_layout(node);
+            lead.watch_layout(node, health);
         }
         self.summaries.repeat_facts(node);
         node.end_tick();
@@ -187,18 +189,18 @@ impl Coordinator {
     /// Does everything that follows from the calls since the last one. The shards wake `waker` when
     /// they have a proposal.
     pub fn advance(&mut self, waker: &Waker) -> (Output, ForGroups) {
-        let Self { node, requests, hosting, summaries, backup, readiness, lead } = self;
-        lead.follow_term(node);
+        let Self { node, requests, hosting, summaries, backup, readiness, health, lead } = self;
+        lead.follow_term(node, health);
         node.take_proposals();
-        lead.health.hear_complaints(node);
+        health.hear_news(node);
         node.hand_over();
-        lead.placing.watch_offers(node);
+        lead.placing.watch_offers(node, health);
         node.end_layout_if_due();
         lead.splitting.split_if_wanted(node);
         node.run_core();
         requests.answer_all(node, |node, request, tried_at| {
-            let has_effect = lead.carry_out(node, request, tried_at);
-            let status = || status::status(node, lead.lacks_group_leader(node, hosting));
+            let has_effect = lead.carry_out(node, health, request, tried_at);
+            let status = || status::status(node, health, lead.lacks_group_leader(node, hosting));
             has_effect.map(|it| it.then(status)).transpose()
         });
         lead.bound.store_topics(node, |node| tend_roster(node, &mut lead.placing));
@@ -206,12 +208,12 @@ impl Coordinator {
         if node.is_split() {
             splitting::tend_split(node, hosting.has_groups());
             hosting.tend_replicas(node, backup);
-            lead.placing.place_groups(node, &lead.health);
+            lead.placing.place_groups(node, health);
             summaries.gather(node, hosting, waker);
             backup.answer(node);
             hosting.steer_groups(node, backup);
         } else if let Some(index) = node.feed_standby() {
-            lead.balancing.lay_out(node, &lead.health, index);
+            lead.balancing.lay_out(node, health, index);
             node.begin_to_lead(index, waker);
         }
         // The checkpoint of a split has to keep the queues for the groups of this host.
@@ -241,7 +243,11 @@ impl Coordinator {
 
     /// Returns the cluster as this host sees it.
     pub fn status(&self) -> ClusterStatus {
-        status::status(&self.node, self.lead.lacks_group_leader(&self.node, &self.hosting))
+        status::status(
+            &self.node,
+            &self.health,
+            self.lead.lacks_group_leader(&self.node, &self.hosting),
+        )
     }
 
     /// Returns true if this tick needs a [survey](Coordinator::survey).
@@ -261,20 +267,20 @@ impl Coordinator {
 }
 
 impl Lead {
-    fn follow_term(&mut self, node: &mut Node) {
+    fn follow_term(&mut self, node: &mut Node, health: &mut Health) {
         let term = node.is_leader().then(|| node.term());
         if term != self.term {
             *self = Self { term, ..Self::default() };
             let report = node.host_report_mut();
-            (report.wishes, report.pause, report.cut) = Default::default();
+            (report.wishes, report.pause, report.cut, report.verdicts) = Default::default();
+            term.is_some().then(|| health.take_over(node));
         }
     }
 
-    /// Ends the layout if one of its hosts has failed, or if a better one is possible.
-    fn watch_layout(&mut self, node: &mut Node) {
+    /// Ends the layout if a better one is possible.
+    fn watch_layout(&mut self, node: &mut Node, health: &Health) {
         self.placing.tick(node);
-        self.health.judge(node);
-        if !node.is_split() && balancing::could_be_better(node, &self.health) {
+        if !node.is_split() && balancing::could_be_better(node, health) {
             // The answer to the request that has caused this can leave first.
             node.end_layout(node.now() + PARTING_TICKS);
         }
@@ -288,6 +294,7 @@ impl Lead {
     fn carry_out(
         &mut self,
         node: &mut Node,
+        health: &mut Health,
         request: &Request,
         tried_at: &mut Option<u64>,
     ) -> Progress {
@@ -321,10 +328,16 @@ impl Lead {
                 Err((Code::Draining, status::refusal(node).sentence.to_owned()))
             }
             Request::Leave(leave) => membership::leave(node, &leave.member, tried_at),
-            Request::Lead(lead) => membership::lead(node, &lead.member),
-            Request::Split(split) => self.splitting.split(node, split),
+            Request::Lead(lead) => {
+                health.forgive(node);
+                membership::lead(node, &lead.member)
+            }
+            Request::Split(split) => {
+                (!node.is_split()).then(|| health.forgive(node));
+                self.splitting.split(node, split)
+            }
             Request::Balance => {
-                self.health.forgive();
+                health.forgive(node);
                 self.placing.even_out();
                 Ok(membership::note_balance(node, true))
             }

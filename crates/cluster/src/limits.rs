@@ -35,6 +35,16 @@ pub const ANSWER_TICKS: u64 = 3;
 /// Ticks for which a host leads no partitions after it has failed. Each new layout ends all
 /// connections, so a host that comes and goes must not cause many.
 pub const RETURN_TICKS: u64 = 300;
+/// Each further loss of its partitions multiplies that rest by this factor, up to 32 minutes.
+pub const REST_FACTOR: u64 = 4;
+/// See [`REST_FACTOR`].
+pub const REST_TICKS_MAX: u64 = RETURN_TICKS * REST_FACTOR.pow(3);
+/// Ticks after its rest for which these losses are remembered: ten minutes.
+pub const PROBATION_TICKS: u64 = 6_000;
+/// Stalls or restarts in a row after which a host is sick. Fewer also happen to a busy one.
+pub const SICK_INCIDENTS: u32 = 3;
+/// Ticks for which a host that answers may prepare its shards for a layout: a minute.
+pub const GATHERING_TICKS: u64 = 600;
 /// Ticks for which the other hosts keep their logs for a member that is away: an hour.
 pub const AWAY_TICKS: u64 = 36_000;
 /// How often a host asks the others for a damaged block, a second apart.

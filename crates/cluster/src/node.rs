@@ -370,6 +370,10 @@ impl Node {
         std::mem::take(&mut self.news)
     }
 
+    pub(crate) fn has_news_of_members(&self) -> bool {
+        self.news.of_members
+    }
+
     pub(crate) fn guide(&mut self, guidance: Guidance) {
         self.guidance = guidance;
     }

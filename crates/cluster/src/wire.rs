@@ -227,6 +227,38 @@ pub struct Report {
     /// By how much the state may grow, so that its checkpoints still fit.
     #[prost(uint64, optional, tag = 41)]
     pub checkpoint_room_bytes: Option<u64>,
+    /// Whether its process was told to end.
+    #[prost(bool, tag = 42)]
+    pub is_stopping: bool,
+    /// From the leader: the members that have failed lately.
+    #[prost(message, repeated, tag = 43)]
+    pub verdicts: Vec<Verdict>,
+}
+
+/// What the leader holds against a member. The next leader continues with it.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Verdict {
+    /// The id of the member.
+    #[prost(fixed64, tag = 1)]
+    pub id: u64,
+    /// What was last wrong with it.
+    #[prost(string, tag = 2)]
+    pub why: String,
+    /// The ticks since then.
+    #[prost(uint64, tag = 3)]
+    pub calm_ticks: u64,
+    /// How often something was wrong, without a whole rest in between.
+    #[prost(uint32, tag = 4)]
+    pub incidents: u32,
+    /// How often it has lost its partitions by a failure.
+    #[prost(uint32, tag = 5)]
+    pub losses: u32,
+    /// Whether it should lead no partitions.
+    #[prost(bool, tag = 6)]
+    pub rests: bool,
+    /// Whether the leader does not hear it at the moment.
+    #[prost(bool, tag = 7)]
+    pub is_silent: bool,
 }
 
 /// The request of an operator.

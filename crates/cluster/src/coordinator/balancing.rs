@@ -38,6 +38,9 @@ impl Balancing {
 /// Returns true if a new layout would be better than the current one.
 pub fn could_be_better(node: &Node, health: &Health) -> bool {
     let (sharers, is_ready) = (node.sharers(), node.standby_readiness());
+    if sharers.iter().skip(1).any(|sharer| !health.is_well(node, sharer.id)) {
+        return true;
+    }
     if !node.roster().is_balanced {
         // A new layout also uses up a standby that is not needed any more.
         return is_ready.unwrap_or(sharers.len() > 1);

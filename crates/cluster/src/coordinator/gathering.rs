@@ -4,8 +4,9 @@
 //! each offer, the host sends that [summary](crate::summary) to the others. It serves when it has
 //! those of all.
 
+use super::health::is_linked;
 use super::hosting::Hosting;
-use crate::limits::LAYOUT_TICKS;
+use crate::limits::{GATHERING_TICKS, LAYOUT_TICKS};
 use crate::node::{Node, Order};
 use crate::offers::Gathering;
 use crate::wire::{Body, Facts, LayoutId};
@@ -80,8 +81,11 @@ impl Summaries {
         let has_sent = self.are_current(node) && self.all.contains_key(&node.id());
         let Some(layout) = node.layout().filter(|_| has_sent) else { return };
         let hosts = layout.hosts.iter().map(|host| host.id);
-        let is_late = node.now() - self.sent_at > 2 * LAYOUT_TICKS;
+        let waited = node.now() - self.sent_at;
         for missing in Vec::from_iter(hosts.filter(|id| !self.all.contains_key(id))) {
+            // A host that answers is busy with its queues, and a new layout would only delay it.
+            let is_late =
+                waited > if is_linked(node, missing) { GATHERING_TICKS } else { 2 * LAYOUT_TICKS };
             if is_late { node.lost(self.layout, missing) } else { self.send_facts(node, missing) }
         }
     }

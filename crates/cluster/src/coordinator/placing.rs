@@ -7,7 +7,7 @@
 
 use super::balancing::hosts_together;
 use super::cuts::Cuts;
-use super::health::Health;
+use super::health::{Health, Symptom};
 use super::survey::{self, Seen, group_count, seen, stored_groups, stored_topics, why_absent};
 use crate::limits::{LAYOUT_TICKS, MAJORITY_TICKS, MOVING_TICKS, PARTING_TICKS};
 use crate::node::Node;
@@ -45,27 +45,32 @@ impl Placing {
     }
 
     /// Ends the layout if one of its offers has ended.
-    pub fn watch_offers(&mut self, node: &mut Node) {
+    pub fn watch_offers(&mut self, node: &mut Node, health: &mut Health) {
         self.has_news |= node.take_news().of_members;
         let may_have_ended = node.is_split() && node.is_leader() && self.has_news;
         let Some(layout) = node.layout().filter(|_| may_have_ended) else { return };
-        let has_ended = |(lead, seen): (&GroupLead, Seen)| {
+        let has_ended = |(lead, seen): &(GroupLead, Seen)| {
             let offer = seen.of_leader.map(|it| (it.term, it.offer));
             lead.host != 0 && offer != Some((lead.term, lead.offer))
         };
-        if layout.leads.iter().zip(seen(node)).any(has_ended) {
-            node.end_layout(node.now());
+        match layout.leads.iter().copied().zip(seen(node)).find(has_ended) {
+            // A leader that hands over ends its offer before the election.
+            Some((lead, seen)) if seen.term > lead.term && self.wishes.is_empty() => {
+                health.lose(node, lead.host, Symptom::Outvoted);
+            }
+            Some(_) => node.end_layout(node.now()),
+            None => {}
         }
     }
 
     /// Moves leaders if that is due, and begins a layout when each group has an offer or is absent.
-    pub fn place_groups(&mut self, node: &mut Node, health: &Health) {
+    pub fn place_groups(&mut self, node: &mut Node, health: &mut Health) {
         self.has_news |= node.take_news().of_members;
         let is_due = self.has_news || node.layout().is_none();
         if !is_due || !node.is_leader() || node.has_handover() {
             return;
         }
-        self.watch_offers(node);
+        self.watch_offers(node, health);
         let seen = seen(node);
         let (hosts, well) = possible_hosts(node, health, &seen);
         for (group, Seen { leader, of_leader, .. }) in (1..).zip(&seen) {

@@ -1,6 +1,7 @@
 //! What a host says about its cluster: to operators, and to the clients that connect to it.
 
 use super::forming::{forming_problem, obstacle};
+use super::health::Health;
 use super::moves::moves;
 use super::survey::{group_count, reports, stored_groups, why_absent};
 use crate::limits::MAJORITY_TICKS;
@@ -50,7 +51,7 @@ pub fn ailment(node: &Node) -> Option<Rejection> {
 }
 
 /// Returns the cluster as this node sees it.
-pub fn status(node: &Node, lacks_group_leader: bool) -> ClusterStatus {
+pub fn status(node: &Node, health: &Health, lacks_group_leader: bool) -> ClusterStatus {
     let leader = node.leader().and_then(|leader| node.address_of(leader));
     let is_member = node.roster().cluster != 0 && node.excluded() != Some(REMOVED);
     let members = node.roster().members.iter().filter(|_| is_member);
@@ -69,7 +70,7 @@ pub fn status(node: &Node, lacks_group_leader: bool) -> ClusterStatus {
         },
         term: node.term(),
         leader: leader.cloned().unwrap_or_default(),
-        members: members.map(|member| status_of(node, member)).collect(),
+        members: members.map(|member| status_of(node, health, member)).collect(),
         balanced: node.roster().is_balanced,
         groups: group_count(node).into(),
         replicas: node.roster().split.as_ref().map_or(0, |split| split.replicas),
@@ -98,7 +99,7 @@ pub fn refusal(node: &Node) -> Rejection {
     }
 }
 
-fn status_of(node: &Node, member: &Member) -> ClusterMember {
+fn status_of(node: &Node, health: &Health, member: &Member) -> ClusterMember {
     let report = node.report_of(member.id);
     let lags = reports(node).flat_map(|it| &it.lags).filter(|it| it.id == member.id);
     let lag = lags.fold(node.lag_of(member.id), |sum, lag| sum + lag.entries);
@@ -132,5 +133,6 @@ fn status_of(node: &Node, member: &Member) -> ClusterMember {
         version: report.version.clone(),
         zone: report.zone.clone(),
         stored_groups: stored_groups(node, member.id).into_iter().map(u32::from).collect(),
+        ..health.status_of(node, member.id)
     }
 }

@@ -71,7 +71,7 @@ impl Node {
         }
         let has_started = peer.run != run;
         if has_started {
-            (peer.report.number, peer.report.groups) = (0, Vec::new());
+            (peer.report.number, peer.report.groups, peer.report.is_stopping) = Default::default();
         }
         (peer.run, peer.heard_at, peer.is_connected) = (run, self.now, true);
         (peer.writes, peer.format) = (peer.writes.max(envelope.writes), envelope.format);
@@ -203,6 +203,7 @@ impl Node {
             drivers: DriverInUse::here(),
             wants_entry: self.wants_entry() || self.awaits_first_write(),
             is_ready: (self.standby.is_ready() || self.of_host.is_ready) && !self.is_stopping(),
+            is_stopping: self.is_stopping(),
             hears: members.filter(|id| self.is_reachable(*id)).collect(),
             ..self.of_host.clone()
         }

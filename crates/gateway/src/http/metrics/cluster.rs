@@ -5,10 +5,11 @@ use super::durations::describe;
 use super::workers::escaped;
 use crate::cluster::Survey;
 use ringway_proto::{ClusterMember, ClusterStatus};
+use std::collections::BTreeSet;
 
 type Row = (&'static str, &'static str, fn(&ClusterMember) -> u64);
 
-const ROWS: [Row; 7] = [
+const ROWS: [Row; 8] = [
     ("ringway_member_leads", "1 for the leader.", |it| (it.role == "leader").into()),
     ("ringway_member_partitions", "Partitions that the member leads.", |it| {
         it.partitions.len() as u64
@@ -19,6 +20,7 @@ const ROWS: [Row; 7] = [
     ("ringway_member_reachable", "1 if the answering host hears the member.", |it| {
         it.reachable.into()
     }),
+    ("ringway_member_sick", "1 if the member fails or stalls repeatedly.", |it| it.sick.into()),
     ("ringway_member_lag", "Entries by which the member's log is behind.", |it| it.lag),
     ("ringway_member_disk_ok", "1 unless the disk is full, stalled or damaged.", |it| {
         (it.disk == "ok").into()
@@ -52,6 +54,14 @@ pub fn write_members(text: &mut String, status: &ClusterStatus) {
         describe(text, name, "gauge", help);
         for member in &status.members {
             add(text, format_args!("{name}{} {}\n", labels(member), value(member)));
+        }
+    }
+    let name = "ringway_link_broken";
+    describe(text, name, "gauge", "1 if the messages of a member that is up do not reach another.");
+    for member in &status.members {
+        for from in member.unheard.iter().collect::<BTreeSet<_>>() {
+            let (from, to) = (escaped(from), escaped(&member.address));
+            add(text, format_args!("{name}{{from=\"{from}\",to=\"{to}\"}} 1\n"));
         }
     }
 }

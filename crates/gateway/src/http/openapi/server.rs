@@ -93,6 +93,10 @@ pub fn components(components: ComponentsBuilder) -> ComponentsBuilder {
         .property("groups", array(unsigned()))
         .property("stored_groups", array(unsigned()))
         .property("zone", text())
+        .property("sick", boolean())
+        .property("rest_ms", unsigned())
+        .property("last_failure", text())
+        .property("unheard", array(text()))
         .mirrors::<ClusterMember>();
     let group_move = object()
         .property("group", unsigned())
