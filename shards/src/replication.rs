@@ -44,6 +44,8 @@ struct Shared {
     checkpoint_room_bytes: AtomicU64,
     /// Whether the shard has connections that may still get a reply.
     is_answering: AtomicBool,
+    /// Whether its clients have also had time to read the last ones.
+    has_parted: AtomicBool,
     format: AtomicU64,
     must_stop: AtomicBool,
     is_deposed: AtomicBool,
@@ -140,6 +142,13 @@ impl Proposer {
     /// Tells the cluster that the shard has stopped, and has sent its last reply.
     pub(crate) fn note_last_reply(&self) {
         self.routes.iter().for_each(|route| route.shared.is_answering.store(false, Relaxed));
+    }
+
+    /// Tells group 0 that the clients have had time to read these replies.
+    pub fn note_parted(&self) {
+        if !self.routes[0].shared.has_parted.swap(true, Relaxed) {
+            self.routes[0].cluster.0.wake_by_ref();
+        }
     }
 
     /// Tells the journal what the cluster has committed, and whether it has old readers. Calls
@@ -323,6 +332,11 @@ impl Proposals {
     /// Returns true until the shard has stopped, and has sent its last reply.
     pub fn is_answering(&self) -> bool {
         self.shared.is_answering.load(Relaxed) && !self.has_ended()
+    }
+
+    /// Returns true if the shard can be deposed without the loss of a reply.
+    pub fn has_parted(&self) -> bool {
+        self.shared.has_parted.load(Relaxed) || self.has_ended()
     }
 
     /// Returns true if the shard has ended.

@@ -66,6 +66,7 @@ pub struct Coordinator {
     backup: cuts::Backup,
     readiness: readiness::Readiness,
     health: Health,
+    homes: placing::Homes,
     lead: Lead,
 }
 
@@ -93,9 +94,9 @@ impl Coordinator {
             node.config().archive.require_groups(&replicas, split.count())?;
         }
         node.host_report_mut().zone = zone;
-        let (hosting, summaries, backup, health, lead) = Default::default();
+        let (hosting, summaries, backup, health, homes, lead) = Default::default();
         let readiness = readiness::Readiness::new(&node);
-        Ok(Self { node, requests, hosting, summaries, backup, readiness, health, lead })
+        Ok(Self { node, requests, hosting, summaries, backup, readiness, health, homes, lead })
     }
 
     /// Returns the node of group 0.
@@ -189,9 +190,11 @@ impl Coordinator {
     /// Does everything that follows from the calls since the last one. The shards wake `waker` when
     /// they have a proposal.
     pub fn advance(&mut self, waker: &Waker) -> (Output, ForGroups) {
-        let Self { node, requests, hosting, summaries, backup, readiness, health, lead } = self;
+        let Self { node, requests, hosting, summaries, backup, readiness, health, homes, lead } =
+            self;
         lead.follow_term(node, health);
         node.take_proposals();
+        node.is_split().then(|| node.tell_of_parting());
         health.hear_news(node);
         node.hand_over();
         lead.placing.watch_offers(node, health);
@@ -208,7 +211,8 @@ impl Coordinator {
         if node.is_split() {
             splitting::tend_split(node, hosting.has_groups());
             hosting.tend_replicas(node, backup);
-            lead.placing.place_groups(node, health);
+            homes.follow(node);
+            lead.placing.place_groups(node, health, homes);
             summaries.gather(node, hosting, waker);
             backup.answer(node);
             hosting.steer_groups(node, backup);
@@ -298,6 +302,9 @@ impl Lead {
         request: &Request,
         tried_at: &mut Option<u64>,
     ) -> Progress {
+        if matches!(request, Request::Balance | Request::Lead(_) | Request::Leave(_)) {
+            self.placing.wait_for_answer(node);
+        }
         let is_member = node.roster().cluster != 0 || node.leader().is_some();
         match request {
             Request::Status => Ok(true),

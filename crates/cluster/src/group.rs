@@ -5,6 +5,7 @@
 //! exchange a [`Steer`] and a [`GroupState`].
 
 use crate::jobs::Done;
+use crate::limits::DOUBT_TICKS;
 use crate::node::{Guidance, Node, NodeConfig, Output};
 use crate::placement::Replica;
 use crate::refusals;
@@ -26,6 +27,8 @@ pub struct Steer {
     pub(crate) watched: Vec<u64>,
     /// The id of the host that should lead each group, or nothing.
     pub(crate) wishes: Vec<u64>,
+    /// The ids of the hosts that the leader of group 0 has given up.
+    pub(crate) lost: Vec<u64>,
     /// The number of the current pause for a backup, or 0; `None` without a leader.
     pub(crate) pause: Option<u64>,
     /// Whether a backup needs the entries of its cut.
@@ -62,6 +65,8 @@ pub struct Group {
     /// The report that the coordinator last got, and whether the node had stopped.
     told: (GroupReport, bool),
     has_caught_up: bool,
+    /// The term whose leader the coordinator has given up, and the tick at which it did.
+    orphaned: Option<(u64, u64)>,
 }
 
 impl Group {
@@ -70,8 +75,8 @@ impl Group {
     /// # Errors
     /// See [`StorageError`].
     pub fn open(config: NodeConfig) -> Result<Self, StorageError> {
-        let (steer, told, has_caught_up) = Default::default();
-        Ok(Self { node: Node::open(config)?, steer, told, has_caught_up })
+        let (steer, told, has_caught_up, orphaned) = Default::default();
+        Ok(Self { node: Node::open(config)?, steer, told, has_caught_up, orphaned })
     }
 
     /// Returns its node.
@@ -118,7 +123,7 @@ impl Group {
             keeps_logs: steer.keeps_logs,
         });
         self.steer = steer;
-        self.follow_wish();
+        self.campaign_if_due();
     }
 
     /// Lets a [tick](crate::limits::TICK) pass.
@@ -129,7 +134,7 @@ impl Group {
         self.follow_recovery();
         if self.node.takes_part() {
             self.node.check_layout();
-            self.follow_wish();
+            self.campaign_if_due();
             self.follow_placement();
             self.node.change_members();
             self.node.watch_disks();
@@ -140,6 +145,7 @@ impl Group {
     /// Does everything that follows from the calls since the last one. The shards wake `waker` when
     /// they have a proposal. The state must reach the coordinator after the shards have the orders.
     pub fn advance(&mut self, waker: &Waker) -> (Output, Option<Box<GroupState>>) {
+        self.hand_over_if_wished();
         let node = &mut self.node;
         node.take_proposals();
         node.tend_offer();
@@ -177,18 +183,33 @@ impl Group {
         }
     }
 
-    fn follow_wish(&mut self) {
-        let Self { node, steer: Steer { wishes, is_cut_off, .. }, .. } = self;
-        let wish = wishes.get(usize::from(node.config().group - 1));
-        let wish = node.roster().voters().find(|it| Some(&it.host()) == wish).map(|it| it.id);
-        if node.is_leader() {
-            let to = if *is_cut_off { node.successor() } else { wish };
-            let to = to.filter(|to| *to != node.id() && node.can_lead(*to));
-            to.into_iter().for_each(|to| node.move_lead(to));
-        } else if wish == Some(node.id()) && node.term() == u64::from(FIRST_TERM) {
-            // A new group need not wait for the timeout of an election.
-            node.campaign();
+    /// Returns the member that the coordinator wants as the leader.
+    fn wish(&self) -> Option<u64> {
+        let host = self.steer.wishes.get(usize::from(self.node.config().group - 1))?;
+        self.node.roster().voters().find(|voter| voter.host() == *host).map(|voter| voter.id)
+    }
+
+    fn hand_over_if_wished(&mut self) {
+        if self.node.is_leader() {
+            let to = if self.steer.is_cut_off { self.node.successor() } else { self.wish() };
+            let to = to.filter(|to| *to != self.node.id() && self.node.can_lead(*to));
+            to.into_iter().for_each(|to| self.node.move_lead(to));
         }
+    }
+
+    /// A group that is new, or whose leader is lost, need not wait for the timeout of an election.
+    /// The wished member asks first. The others follow, because its log may be too short.
+    fn campaign_if_due(&mut self) {
+        let (is_wished, node) = (self.wish() == Some(self.node.id()), &mut self.node);
+        self.orphaned.take_if(|(term, _)| *term != node.term() || self.steer.lost.is_empty());
+        if node.give_up_leader(&self.steer.lost) {
+            self.orphaned.get_or_insert((node.term(), node.now()));
+        }
+        let is_due = match self.orphaned.filter(|_| node.leader().is_none()) {
+            Some((_, at)) => is_wished || node.now() >= at + DOUBT_TICKS,
+            None => is_wished && node.term() == u64::from(FIRST_TERM),
+        };
+        is_due.then(|| node.campaign());
     }
 
     /// Lets the node begin again, if the coordinator has made it the only replica.

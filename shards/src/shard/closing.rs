@@ -18,6 +18,9 @@ const LINGER_NS: u64 = 1_000_000_000;
 const RESET_NS: u64 = 100_000_000;
 /// Nanoseconds between two looks of a stopping shard at the connections of the other shards.
 const STOPPING_LOOK_NS: u64 = 1_000_000;
+/// Nanoseconds for which a stopping shard of a split cluster keeps its sockets at least. A client
+/// that is still sending would get a reset before it has read its last replies.
+const PARTING_NS: u64 = 50_000_000;
 
 /// The reason for the end of a connection whose peer has not greeted in time.
 const NO_GREETING: &str =
@@ -303,10 +306,13 @@ impl<W: World> Shard<W> {
             return;
         }
         let slots: Vec<u32> = self.connections.slots().collect();
-        if self.stops_by_ns.is_some() {
+        if let Some(stops_by_ns) = self.stops_by_ns {
             let owes = |it: &mut Connection<_>| it.phase == Phase::Ready || !it.is_flushed();
             if !slots.into_iter().any(|slot| self.connections.at(slot).is_some_and(owes)) {
                 self.proposer.iter().for_each(|proposer| proposer.note_last_reply());
+                if self.performer.now.ns >= stops_by_ns - OPERATIONS_NS + PARTING_NS {
+                    self.proposer.iter().for_each(|proposer| proposer.note_parted());
+                }
             }
             return;
         }

@@ -2,6 +2,7 @@
 //! it, drops the others, steers their nodes, and adds their states to its reports.
 
 use super::cuts::Backup;
+use super::health::lost_hosts;
 use super::survey::{group_count, stored_groups};
 use crate::group::{GroupState, Steer};
 use crate::jobs::Job;
@@ -157,6 +158,7 @@ impl Hosting {
             roster: self.roster.clone(),
             watched: watched_terms(node),
             wishes: of_leader.map(|report| report.wishes.clone()).unwrap_or_default(),
+            lost: lost_hosts(node).collect(),
             pause: of_leader.map(|report| report.pause),
             keeps_logs: backup.is_under_way(),
             is_cut_off: node.ticks_without_leader() > 2 * LAYOUT_TICKS,

@@ -7,12 +7,14 @@
 
 use super::balancing::hosts_together;
 use super::cuts::Cuts;
-use super::health::{Health, Symptom};
-use super::survey::{self, Seen, group_count, seen, stored_groups, stored_topics, why_absent};
+use super::health::{Health, Symptom, lost_hosts};
+use super::survey::{
+    self, Seen, group_count, replicas_of, seen, stored_groups, stored_topics, why_absent,
+};
 use crate::limits::{LAYOUT_TICKS, MAJORITY_TICKS, MOVING_TICKS, PARTING_TICKS};
 use crate::node::Node;
 use crate::planning::spread;
-use crate::wire::{Absence, GroupLead, Layout, Leader};
+use crate::wire::{Absence, GroupLead, Layout, LayoutId, Leader};
 use ringway_shards::storage::groups::FIRST_TERM;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +31,42 @@ pub struct Placing {
     leaderless: BTreeMap<u8, u64>,
     /// Whether their states may have changed since the leader last looked.
     has_news: bool,
+    /// The tick before which no leader moves, so that the answer to a request can leave.
+    waits_until: u64,
     cuts: Cuts,
+}
+
+/// What each host remembers of the leaders of the groups, in case it has to lead group 0.
+///
+/// A group that moves loses the messages of its `memory` queues. So a host that returns gets the
+/// groups that it had, and the other hosts keep their own.
+#[derive(Debug, Default)]
+pub struct Homes {
+    /// The last layout, and the leader of each group in it.
+    layout: LayoutId,
+    leaders: Vec<u64>,
+    /// The same, or an earlier leader that has led no group since.
+    hosts: Vec<u64>,
+}
+
+impl Homes {
+    pub fn follow(&mut self, node: &Node) {
+        let Some(layout) = node.layout().filter(|it| it.id() != self.layout) else { return };
+        (self.layout, self.leaders) =
+            (layout.id(), layout.leads.iter().map(|it| it.host).collect());
+        self.hosts.resize(self.leaders.len(), 0);
+        for (home, leader) in self.hosts.iter_mut().zip(&self.leaders) {
+            if node.roster().member(*home).is_none() || self.leaders.contains(home) {
+                *home = *leader;
+            }
+        }
+    }
+
+    /// Returns these leaders after each group has returned whose home is among its candidates.
+    fn returned(&self, leaders: &[u64], candidates: &[Vec<u64>]) -> Vec<u64> {
+        let home = |group: usize| self.hosts.get(group).filter(|it| candidates[group].contains(it));
+        (0..leaders.len()).map(|group| *home(group).unwrap_or(&leaders[group])).collect()
+    }
 }
 
 impl Placing {
@@ -38,10 +75,15 @@ impl Placing {
         self.evens_out = true;
     }
 
+    /// Keeps the layout for a moment, in which the answer to a request can leave.
+    pub fn wait_for_answer(&mut self, node: &Node) {
+        self.waits_until = node.now() + PARTING_TICKS;
+    }
+
     pub fn tick(&mut self, node: &Node) {
         // Reports are news too, so a layout that is calm needs few further looks.
         let is_calm = self.leaderless.is_empty() && !self.cuts.is_pausing();
-        self.has_news |= !is_calm || survey::is_due(node);
+        self.has_news |= !is_calm || node.now() == self.waits_until || survey::is_due(node);
     }
 
     /// Ends the layout if one of its offers has ended.
@@ -64,7 +106,7 @@ impl Placing {
     }
 
     /// Moves leaders if that is due, and begins a layout when each group has an offer or is absent.
-    pub fn place_groups(&mut self, node: &mut Node, health: &mut Health) {
+    pub fn place_groups(&mut self, node: &mut Node, health: &mut Health, homes: &Homes) {
         self.has_news |= node.take_news().of_members;
         let is_due = self.has_news || node.layout().is_none();
         if !is_due || !node.is_leader() || node.has_handover() {
@@ -80,7 +122,9 @@ impl Placing {
                 false => _ = self.leaderless.entry(group).or_insert(node.now()),
             }
         }
-        self.update_wishes(node, &seen, &hosts, &well);
+        if node.now() >= self.waits_until || !node.is_layout_lasting() {
+            self.update_wishes(node, homes, &seen, &hosts, &well);
+        }
         self.cuts.find(node, &Vec::from_iter(seen.iter().map(|group| group.of_leader)));
         self.has_news = false;
         let lead = |group: u8| {
@@ -133,7 +177,14 @@ impl Placing {
 
     /// Each move pauses all clients. So groups only leave hosts that should have none, and go to
     /// hosts that have less than half of their share.
-    fn update_wishes(&mut self, node: &mut Node, seen: &[Seen], hosts: &[Leader], well: &[u64]) {
+    fn update_wishes(
+        &mut self,
+        node: &mut Node,
+        homes: &Homes,
+        seen: &[Seen],
+        hosts: &[Leader],
+        well: &[u64],
+    ) {
         let leaders = Vec::from_iter(seen.iter().map(|group| group.leader));
         let candidates = (1..).zip(leaders.clone()).map(|it| candidates(node, it, hosts, well));
         let candidates = Vec::from_iter(candidates);
@@ -142,9 +193,9 @@ impl Placing {
             Vec::from_iter(all)
         };
         let wishes = with(&self.wishes);
-        if !wishes.is_empty()
-            && wishes != with(&leaders)
-            && wishes.iter().all(|(wish, all)| all.contains(wish))
+        let is_open = |(wish, leader): (&(u64, _), (u64, _))| ![0, leader.0].contains(&wish.0);
+        if wishes.iter().zip(with(&leaders)).any(is_open)
+            && wishes.iter().all(|(wish, all)| *wish == 0 || all.contains(wish))
         {
             return;
         }
@@ -152,21 +203,45 @@ impl Placing {
         let count = |host: &u64| leaders.iter().filter(|leader| *leader == host).count();
         let is_new = !node.roster().has_no_queues()
             || seen.iter().any(|group| group.term == u64::from(FIRST_TERM));
-        let has_strays = with(&leaders).iter().any(|(id, all)| *id != 0 && !all.contains(id));
         let may_even_out = with(&leaders).iter().all(|(id, _)| *id != 0)
             && node.roster().placements().iter().all(|placement| placement.is_steady());
         let is_uneven = self.evens_out || well.iter().any(|it| 2 * count(it) < share);
         let evens_out =
             may_even_out && is_uneven && well.iter().all(|id| node.report_of(*id).is_ready);
         self.evens_out &= !evens_out;
-        let wishes = (is_new || has_strays || evens_out).then(|| spread(&leaders, &candidates));
-        let wishes = wishes.filter(|it| *it != leaders).unwrap_or_default();
+        let wishes = match is_new || evens_out {
+            true => spread(&homes.returned(&leaders, &candidates), &candidates),
+            false => place_strays(node, homes, &leaders, candidates),
+        };
+        let wishes = Some(wishes).filter(|it| *it != leaders).unwrap_or_default();
         if wishes != self.wishes {
             node.host_report_mut().wishes.clone_from(&wishes);
             (self.wishes, self.waits_since) = (wishes, None);
             node.report_now();
         }
     }
+}
+
+/// Returns new leaders for the groups that have to leave their hosts. All others stay.
+fn place_strays(
+    node: &Node,
+    homes: &Homes,
+    leaders: &[u64],
+    mut candidates: Vec<Vec<u64>>,
+) -> Vec<u64> {
+    for (index, (all, leader)) in candidates.iter_mut().zip(leaders).enumerate() {
+        let is_ready = |host: &u64| {
+            replicas_of(node, *host).iter().any(|it| it.group as usize == index + 1 && it.is_ready)
+        };
+        if all.contains(leader) {
+            *all = vec![*leader];
+        } else if *leader == 0 && lost_hosts(node).all(|id| homes.leaders.get(index) != Some(&id)) {
+            all.clear();
+        } else if all.iter().any(is_ready) {
+            all.retain(is_ready);
+        }
+    }
+    spread(leaders, &candidates)
 }
 
 fn lay_out_groups(node: &mut Node, mut hosts: Vec<Leader>, leads: Vec<GroupLead>) {

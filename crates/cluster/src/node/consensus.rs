@@ -104,6 +104,16 @@ impl Node {
         }
     }
 
+    /// Lets a follower vote at once if its leader is on one of these hosts. Returns true then.
+    pub(crate) fn give_up_leader(&mut self, lost: &[u64]) -> bool {
+        let leader = self.roster.member(self.core.raft.leader_id).filter(|_| !self.is_leader());
+        let is_lost = leader.is_some_and(|leader| lost.contains(&leader.host()));
+        if is_lost {
+            self.core.raft.leader_id = INVALID_ID;
+        }
+        is_lost
+    }
+
     /// Tells the followers the commit index now, not with the next heartbeat.
     pub(crate) fn ping(&mut self) {
         self.core.ping();

@@ -37,10 +37,14 @@ impl Node {
         self.stopped_at.is_some_and(|at| !is_needed || self.now - at > 2 * REPEAT_TICKS)
     }
 
-    /// Begins to move the lead, after a moment in which the answer to a request can leave.
+    /// Begins to move the lead, or changes the successor if that has not been asked yet. Group 0
+    /// waits for a moment, in which the answer to a request can leave.
     pub(crate) fn move_lead(&mut self, to: u64) {
-        let (to, at) = (Some(to), self.now + PARTING_TICKS);
-        self.handover.get_or_insert(Handover { to, at, is_asked: false });
+        let at = self.now + if self.config.group == 0 { PARTING_TICKS } else { 0 };
+        let handover = self.handover.get_or_insert(Handover { to: None, at, is_asked: false });
+        if !handover.is_asked {
+            handover.to = Some(to);
+        }
     }
 
     pub(crate) fn has_handover(&self) -> bool {
@@ -66,7 +70,8 @@ impl Node {
     /// Returns the other member that can take over soonest.
     pub(crate) fn successor(&self) -> Option<u64> {
         let others = self.roster.voters().map(|voter| voter.id).filter(|id| *id != self.id());
-        others.filter(|id| self.can_lead(*id)).max_by_key(|id| self.copied_by(*id))
+        let rank = |id: &u64| (self.report_of(*id).is_ready, self.copied_by(*id));
+        others.filter(|id| self.can_lead(*id)).max_by_key(rank)
     }
 
     /// Hands over if the own disk is bad, and has puts refused while too many disks are full.

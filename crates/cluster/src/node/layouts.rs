@@ -83,8 +83,16 @@ impl Node {
             is_heard && self.is_reachable(it.id)
         };
         let is_owed = sharers.iter().any(|it| it.is_answering) && sharers.iter().all(is_well);
-        if have_ended || self.now >= at + if is_owed { LAST_REPLY_TICKS } else { PARTING_TICKS } {
-            (self.known.layout, self.layouts.ends_at) = (None, None);
+        let is_late = self.now >= at + if is_owed { LAST_REPLY_TICKS } else { PARTING_TICKS };
+        let have_parted = sharers.iter().all(|it| it.has_parted || !self.is_reachable(it.id));
+        // An offer that no layout uses has no clients.
+        if have_ended || have_parted || is_late || self.is_offering() {
+            // The next layout needs new offers of the other hosts, so it cannot tell them of this.
+            if let Some(layout) = self.known.layout.take().filter(|it| !it.leads.is_empty()) {
+                let over = Layout { is_ending: true, is_over: true, ..layout };
+                self.send_to_members(&Body::Layout(over));
+            }
+            self.layouts.ends_at = None;
             self.layouts.sharers.clear();
         } else if let Some(layout) = self.known.layout.as_mut().filter(|it| !it.is_ending) {
             layout.is_ending = true;

@@ -21,6 +21,8 @@ pub struct Known {
     newest: LayoutId,
     /// The last one in which this host has led. It must not begin twice.
     pub begun: LayoutId,
+    /// The last one whose shards have parted with their clients.
+    parted: LayoutId,
     /// When the leader last sent one, or when the term began.
     heard_at: u64,
 }
@@ -72,11 +74,22 @@ impl Node {
         }
     }
 
+    /// Tells the leader as soon as the shards are ready for the end of their layout.
+    pub(crate) fn tell_of_parting(&mut self) {
+        let have_parted = |leading: &Leading| leading.shards.iter().all(Proposals::has_parted);
+        if self.known.parted != self.known.begun && self.leading.as_ref().is_some_and(have_parted) {
+            self.known.parted = self.known.begun;
+            self.share(0, None);
+        }
+    }
+
     pub(super) fn receive_layout(&mut self, layout: Layout) {
         self.check_layout();
         if layout.term == self.core.raft.term && layout.id() >= self.known.newest {
             (self.known.newest, self.known.heard_at) = (layout.id(), self.now);
-            self.known.layout = Some(layout);
+            // An earlier message about a layout that is over may still arrive.
+            self.known.newest.1 += u64::from(layout.is_over);
+            self.known.layout = Some(layout).filter(|layout| !layout.is_over);
             self.check_layout();
             // This goes with the answer to the heartbeat, so the leader wakes once for both.
             self.is_split().then(|| self.share(0, None));
@@ -237,7 +250,8 @@ impl Node {
         let (Some(leading), Some(layout)) = (&self.leading, &self.known.layout) else { return };
         let ((term, number), lost, to) = (layout.id(), leading.lost, layout.hosts[0].id);
         let is_answering = leading.shards.iter().any(Proposals::is_answering);
-        let share = Share { term, number, before, sections, lost, is_answering };
+        let has_parted = self.known.parted == layout.id();
+        let share = Share { term, number, before, sections, lost, is_answering, has_parted };
         if to == self.id() {
             self.receive_share(to, share)
         } else {

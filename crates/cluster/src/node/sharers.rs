@@ -18,6 +18,8 @@ pub struct Sharer {
     pub heard_at: Option<u64>,
     /// Whether its shards may still owe replies.
     pub is_answering: bool,
+    /// Whether they are ready for the end of the layout.
+    pub has_parted: bool,
     /// Its proposals that are no entries yet, and the indices of those that are not committed.
     waiting: VecDeque<Bytes>,
     appended: VecDeque<u64>,
@@ -66,6 +68,7 @@ impl Node {
         let sharer = self.layouts.sharers.iter_mut().find(|it| it.id == from && is_current);
         let Some(sharer) = sharer else { return };
         (sharer.heard_at, sharer.is_answering) = (Some(self.now), share.is_answering);
+        sharer.has_parted |= share.has_parted;
         if let Some(sections) = share.sections.filter(|_| share.before == sharer.received) {
             sharer.waiting.push_back(sections);
             sharer.received += 1;

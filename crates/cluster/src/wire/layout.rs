@@ -42,6 +42,9 @@ pub struct Layout {
     /// While puts are refused: by how much the state may grow on the disks of a majority.
     #[prost(uint64, optional, tag = 11)]
     pub checkpoint_room_bytes: Option<u64>,
+    /// Whether the shards have to end now. Hosts that miss this notice the silence of the leader.
+    #[prost(bool, tag = 12)]
+    pub is_over: bool,
 }
 
 /// A Raft group without which a [`Layout`] has begun.
@@ -113,6 +116,9 @@ pub struct Share {
     /// Whether its shards may still owe replies.
     #[prost(bool, tag = 6)]
     pub is_answering: bool,
+    /// Whether they have stopped, and their clients have had time to read the last replies.
+    #[prost(bool, tag = 7)]
+    pub has_parted: bool,
 }
 
 /// How far the proposals of a host are.
