@@ -44,7 +44,7 @@ const CLUSTER_LAYERS: &[&[&str]] = &[
     &["node"],
     &["log", "offers"],
     &["jobs"],
-    &["backup", "refusals"],
+    &["backup", "trial", "refusals"],
     &["checkpoint"],
     &["wire", "entries"],
     &["roster"],

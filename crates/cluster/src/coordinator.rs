@@ -70,7 +70,7 @@ pub struct Coordinator {
     lead: Lead,
 }
 
-/// What a host forgets when it loses the lead of group 0.
+/// What a host forgets when it gains or loses the lead of group 0.
 #[derive(Default)]
 struct Lead {
     /// `None` while it follows.
@@ -113,6 +113,8 @@ impl Coordinator {
             Some(Body::Ask(ask)) => self.requests.receive_request(node, from, ask),
             Some(Body::Answer(answer)) => self.requests.receive_answer(node, answer),
             Some(Body::Facts(facts)) => self.summaries.receive_facts(node, from, facts),
+            Some(Body::Try(asked)) => self.lead.splitting.receive_try(node, from, asked),
+            Some(Body::Tried(result)) => self.lead.splitting.receive_tried(from, result),
             _ => {}
         }
     }
@@ -137,6 +139,7 @@ impl Coordinator {
         }
         match done {
             Done::Arranged(present, failure) => self.hosting.arranged(node, present, failure),
+            Done::Tried(result) => self.lead.splitting.tried(result),
             Done::Closed(group) => self.hosting.closed(group),
             Done::Backup(token) => self.backup.note(node, token),
             Done::Gathered(layout, summary) => self.summaries.gathered(layout, summary),
@@ -341,7 +344,7 @@ impl Lead {
             }
             Request::Split(split) => {
                 (!node.is_split()).then(|| health.forgive(node));
-                self.splitting.split(node, split)
+                self.splitting.split(node, split, tried_at)
             }
             Request::Balance => {
                 health.forgive(node);

@@ -1,11 +1,11 @@
 //! Everything that changes the data directory. Other threads do it, so that a node answers
 //! heartbeats and hands over the lead even if its disk stalls.
 
-use crate::backup;
 use crate::checkpoint::{Checkpoint, OUTDATED, Plan};
 use crate::limits::{TENDED_STEPS_MAX, TICK, WANTED_RUNS};
 use crate::roster::Roster;
-use crate::wire::{Cut, END, LayoutId, OUTLINED, PAYLOADS, Payloads, Piece};
+use crate::wire::{Cut, END, LayoutId, OUTLINED, PAYLOADS, Payloads, Piece, Trial};
+use crate::{backup, trial};
 use bytes::Bytes;
 use prost::Message;
 use ringway_shards::queue::Payload;
@@ -53,6 +53,8 @@ pub enum Job {
     MarkOutdated,
     /// Writes a checkpoint.
     Checkpoint(Plan),
+    /// Tries what a split needs.
+    Try(Trial),
     /// Gives the host the directories of these replicas, and deletes those of its earlier ones.
     Arrange(Arc<Checkpoint>, Replicas),
     /// Reads a piece of a checkpoint for a follower. Its payloads can be all over the disk.
@@ -99,6 +101,8 @@ pub enum Done {
     Checkpoint(Result<Box<Checkpoint>, StorageError>),
     /// The token of the backup that is under way, or 0.
     Backup(u64),
+    /// The answer to the question before a split.
+    Tried(Trial),
     /// These of the replicas have their directories. The error says why others do not.
     Arranged(Replicas, Option<StorageError>),
     /// The node of this further group has ended, and with it all work on its files.
@@ -133,7 +137,8 @@ impl Job {
         match self {
             // A damaged block can share a page with the next write.
             Self::Write(_) | Self::Mend(..) => 0,
-            Self::Checkpoint(_) | Self::Arrange(..) | Self::Read { .. } | Self::Receive(..) => 2,
+            Self::Checkpoint(_) | Self::Read { .. } | Self::Receive(..) => 2,
+            Self::Try(_) | Self::Arrange(..) => 2,
             _ => 1,
         }
     }
@@ -231,6 +236,10 @@ impl Worker {
                     self.upkeep.sweep();
                 }
                 Done::Checkpoint(self.archive.with_room(|| plan.write(&self.archive)).map(Box::new))
+            }
+            Job::Try(asked) => {
+                let obstacle = trial::obstacle(self.archive.folder().path(), asked.groups);
+                Done::Tried(Trial { obstacle: obstacle.unwrap_or_default(), ..asked })
             }
             Job::Arrange(checkpoint, wanted) => {
                 let mut present = Replicas::new();

@@ -17,6 +17,7 @@
 //! | [`placement`], [`planning`] | which hosts store each group of a split cluster, and why |
 //! | [`offers`], [`summary`] | how one plane begins from the groups of a split cluster |
 //! | `bindings` | which names may be published while one of these groups is absent |
+//! | `trial` | whether a host has all that a split needs |
 //! | [`backup`] | how the directories of these groups are copied together |
 //! | `refusals` | what clients are told by a host that does not serve |
 //! | [`host`] | the threads and sockets around a node and its plane |
@@ -38,4 +39,5 @@ pub mod planning;
 mod refusals;
 pub mod roster;
 pub mod summary;
+mod trial;
 pub mod wire;

@@ -60,8 +60,12 @@ pub const MEMBERS_MAX: usize = 9;
 pub const REPLICAS_MIN: usize = 3;
 /// Bytes of the name of a zone, as of a label in Kubernetes.
 pub const ZONE_BYTES_MAX: usize = 63;
-/// Raft groups of a split cluster, beside group 0. Each has four threads on each host.
+/// Raft groups of a split cluster, beside group 0.
 pub const GROUPS_MAX: u8 = 64;
+/// Threads of such a group on each of its hosts: the node and its workers.
+pub const THREADS_PER_GROUP: usize = 4;
+/// Its file descriptors there: of its thread, two connections to each other replica, and files.
+pub const DESCRIPTORS_PER_GROUP: usize = DESCRIPTORS_PER_THREAD + 2 * 4 + 8;
 
 /// Rosters in the log after which a checkpoint frees their memory. In a split cluster each new
 /// pattern of a binding adds one, with up to 2 KiB for each group.

@@ -298,7 +298,11 @@ impl Node {
                 self.report_now();
             }
             Done::Checkpoint(checkpoint) => self.adopt(checkpoint),
-            Done::Arranged(..) | Done::Closed(_) | Done::Backup(_) | Done::Gathered(..) => {
+            Done::Tried(_)
+            | Done::Arranged(..)
+            | Done::Closed(_)
+            | Done::Backup(_)
+            | Done::Gathered(..) => {
                 unreachable!("the coordinator takes the results of its own jobs")
             }
             Done::Taken(offer) => self.note_taken(offer),

@@ -10,7 +10,7 @@ mod layout;
 mod payloads;
 
 pub(crate) use encoding::Encoder;
-pub use groups::{Cut, End, Facts, GroupReport, Holding, Lag};
+pub use groups::{Cut, End, Facts, GroupReport, Holding, Lag, Trial};
 pub use layout::{Absence, GroupLead, Layout, LayoutId, Leader, Receipt, Share};
 pub use payloads::Payloads;
 
@@ -56,7 +56,7 @@ pub struct Envelope {
     /// The content.
     #[prost(
         oneof = "Body",
-        tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 24, 25, 27"
+        tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 24, 25, 27, 29, 30"
     )]
     pub body: Option<Body>,
 }
@@ -118,6 +118,12 @@ pub enum Body {
     /// Between the hosts of a layout with several groups, before it begins.
     #[prost(message, tag = 27)]
     Facts(Facts),
+    /// From the leader, before a split.
+    #[prost(message, tag = 29)]
+    Try(Trial),
+    /// The answer.
+    #[prost(message, tag = 30)]
+    Tried(Trial),
 }
 
 /// What a host tells those outside of its cluster. The envelope says whether it is a member.

@@ -1,7 +1,7 @@
 //! How group 0 gives its partitions to other Raft groups.
 //!
-//! 1. The leader ends the layout, and appends a roster with the split. No change of a queue follows
-//!    it in this log.
+//! 1. Each host tries what it will need. Then the leader ends the layout, and appends a roster with
+//!    the split. No change of a queue follows it in this log.
 //! 2. Each host writes a checkpoint with that entry, creates the directories of its groups from it,
 //!    and opens their nodes. All hosts get the same state, so no queue is sent.
 //! 3. When a majority of each group has them, the leader notes that the split is done. Later
@@ -12,26 +12,68 @@
 use super::moves::plan;
 use super::progress::{Progress, conflict};
 use super::survey::{group_count, lack_of_room, replicas_of};
-use crate::limits::{GROUPS_MAX, MOVE_BYTES_PER_SECOND_MIN, PARTING_TICKS};
+use crate::jobs::Job;
+use crate::limits::{
+    GROUPS_MAX, MAJORITY_TICKS, MOVE_BYTES_PER_SECOND_MIN, PARTING_TICKS, SILENT_TICKS,
+};
 use crate::node::Node;
 use crate::placement::{Placement, Replica};
 use crate::planning::{Plan, divide};
 use crate::roster::{Member, Roster, Split};
+use crate::wire::{Body, Trial};
 use ringway_gateway::cluster::Refusal;
 use ringway_proto::SplitClusterRequest;
 use ringway_protocol::Code;
 use ringway_shards::storage::format::TOPICS_VERSION;
+use std::collections::BTreeMap;
 
-/// What the leader knows of a split that is not in its log yet.
+/// What a host knows of a split that is not in the log yet.
 #[derive(Debug, Default)]
 pub struct Splitting {
     wanted: Option<SplitClusterRequest>,
+    trials: Option<Trials>,
+    own: OwnTrial,
+}
+
+/// The answers of the hosts to the question whether they can run their groups.
+#[derive(Debug)]
+struct Trials {
+    request: SplitClusterRequest,
+    number: u64,
+    /// The last tick in which an operator was waiting for them.
+    asked_at: Option<u64>,
+    obstacles: BTreeMap<u64, String>,
+}
+
+/// The trial of this host.
+#[derive(Debug, Default)]
+struct OwnTrial {
+    is_running: bool,
+    last: Trial,
+}
+
+impl OwnTrial {
+    /// Begins the trial, or returns its result.
+    fn answer(&mut self, node: &mut Node, asked: Trial) -> Option<Trial> {
+        if asked.number == self.last.number {
+            return Some(self.last.clone());
+        }
+        if !std::mem::replace(&mut self.is_running, true) {
+            node.output().jobs.push(Job::Try(asked));
+        }
+        None
+    }
 }
 
 impl Splitting {
     /// Begins to split the cluster, or changes the settings of its split. It has to be asked again
     /// if this node loses the lead first.
-    pub fn split(&mut self, node: &mut Node, request: &SplitClusterRequest) -> Progress {
+    pub fn split(
+        &mut self,
+        node: &mut Node,
+        request: &SplitClusterRequest,
+        tried_at: &mut Option<u64>,
+    ) -> Progress {
         let SplitClusterRequest { groups, replicas, move_bytes_per_second } = *request;
         let (partitions, invalid) =
             (node.roster().partitions, |why| Err((Code::InvalidOption, why)));
@@ -49,9 +91,75 @@ impl Splitting {
             let why = || conflict(format!("the cluster is being split into {count} groups"));
             (count == groups).then_some(true).ok_or_else(why)
         } else {
-            check_members(node, request)?;
-            self.wanted = Some(*request);
-            Ok(true)
+            let waited = node.now() - *tried_at.get_or_insert(node.now());
+            let have_passed = self.try_hosts(node, request, waited)?;
+            self.wanted = have_passed.then_some(*request);
+            Ok(have_passed)
+        }
+    }
+
+    /// Handles the leader's question before a split, which it repeats until it has the answer.
+    pub fn receive_try(&mut self, node: &mut Node, from: u64, asked: Trial) {
+        match self.own.answer(node, asked) {
+            Some(result) if from == node.id() => self.receive_tried(from, result),
+            Some(result) => node.send(from, Body::Tried(result)),
+            None => {}
+        }
+    }
+
+    /// Notes the result of this host's trial.
+    pub fn tried(&mut self, result: Trial) {
+        self.own = OwnTrial { is_running: false, last: result };
+    }
+
+    pub fn receive_tried(&mut self, from: u64, result: Trial) {
+        if let Some(trials) = self.trials.as_mut().filter(|it| it.number == result.number) {
+            trials.obstacles.insert(from, result.obstacle);
+        }
+    }
+
+    /// Returns true when all members have passed their trials. These go on while the operator
+    /// repeats a request that has `waited` for too many ticks.
+    fn try_hosts(
+        &mut self,
+        node: &mut Node,
+        request: &SplitClusterRequest,
+        waited: u64,
+    ) -> Progress {
+        let is_old = |it: &Trials| it.asked_at.is_some_and(|at| node.now() - at > MAJORITY_TICKS);
+        self.trials.take_if(|trials| trials.request != *request || is_old(trials));
+        let (request, number, obstacles) = (*request, node.new_id(0), BTreeMap::new());
+        let trials =
+            self.trials.get_or_insert(Trials { request, number, asked_at: None, obstacles });
+        if trials.asked_at == Some(node.now()) {
+            return Ok(false);
+        }
+        check_members(node, &request)?;
+        trials.asked_at = Some(node.now());
+        if let Some((id, obstacle)) = trials.obstacles.iter().find(|(_, it)| !it.is_empty()) {
+            let address = node.address_of(*id).map_or("a host", |address| address);
+            let refusal = conflict(format!("the cluster is not split: {address} {obstacle}"));
+            self.trials = None;
+            return Err(refusal);
+        }
+        let (number, mut open) = (trials.number, node.roster().members.clone());
+        open.retain(|member| !trials.obstacles.contains_key(&member.id));
+        let placements = first_split(node, &request).placements;
+        for Member { id, .. } in &open {
+            let groups = placements.iter().flat_map(|it| it.on(*id)).count() as u32;
+            let asked = Trial { number, groups, obstacle: String::new() };
+            if *id == node.id() {
+                self.receive_try(node, *id, asked)
+            } else {
+                node.send(*id, Body::Try(asked))
+            }
+        }
+        match open.first() {
+            Some(Member { address, .. }) if waited >= SILENT_TICKS => Err((
+                Code::Draining,
+                format!("{address} is still checking for the split: try again"),
+            )),
+            first => Ok(first.is_none()),
         }
     }
 
@@ -118,7 +226,7 @@ fn check_members(node: &Node, request: &SplitClusterRequest) -> Result<(), Refus
     let placements = first_split(node, request).placements;
     let obstacle = |member @ Member { id, address, .. }: &Member| match *id {
         id if !node.is_reachable(id) => Some(format!("{address} is down")),
-        id if node.format_of(id) < TOPICS_VERSION.into() => {
+        id if node.format_of(id) < node.config().format.max(TOPICS_VERSION.into()) => {
             Some(format!("{address} needs an upgrade"))
         }
         id if !node.has_good_disk(id) => Some(format!("the disk of {address} is not well")),

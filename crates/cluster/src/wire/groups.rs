@@ -83,6 +83,20 @@ pub struct Facts {
     pub is_asking: bool,
 }
 
+/// Asks a host whether it can run the groups of a split.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Trial {
+    /// Identifies the question, which the leader repeats.
+    #[prost(fixed64, tag = 1)]
+    pub number: u64,
+    /// The number of groups that the host would store.
+    #[prost(uint32, tag = 2)]
+    pub groups: u32,
+    /// In the answer: what the host lacks; empty for nothing.
+    #[prost(string, tag = 3)]
+    pub obstacle: String,
+}
+
 /// How far a member is behind in one group.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Lag {
