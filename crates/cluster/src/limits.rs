@@ -77,6 +77,8 @@ pub const MOVING_TICKS: u64 = 2 * ELECTION_TICKS;
 pub const MOVE_BYTES_PER_SECOND: u64 = 50 << 20;
 /// The lowest such rate: a piece in the time after which it would be repeated.
 pub const MOVE_BYTES_PER_SECOND_MIN: u64 = PIECE_BYTES as u64;
+/// Ticks after a cut in which the backups of further hosts can still get it: a minute.
+pub const LATE_BACKUP_TICKS: u64 = 600 + SILENT_TICKS;
 /// Ticks between two steps of the background work of a directory.
 pub const UPKEEP_TICKS: u64 = (STEP.as_millis() / TICK.as_millis()) as u64;
 /// Ticks without work after which a further group dozes: its last reports have arrived by then.

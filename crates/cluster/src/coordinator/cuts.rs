@@ -5,14 +5,15 @@
 //! No entry before these ends can depend on one after them. Changes wait meanwhile as for a slow
 //! disk, and no connection ends.
 //!
-//! If the hosts store different groups, their backups need the same cut. It waits for all of them.
+//! If the hosts store different groups, their backups need the same cut. It waits until the hosts
+//! that ask have all groups. The others can still get that cut for a minute.
 
-use super::survey::stored_groups;
+use super::survey::{group_count, stored_groups};
 use crate::jobs::Job;
-use crate::limits::{ELECTION_TICKS, REPEAT_TICKS};
+use crate::limits::{ELECTION_TICKS, LATE_BACKUP_TICKS, REPEAT_TICKS, SILENT_TICKS};
 use crate::node::Node;
-use crate::roster::Member;
 use crate::wire::{Cut, End, GroupReport};
+use std::collections::BTreeSet;
 
 /// What the leader knows of cuts.
 #[derive(Debug, Default)]
@@ -22,7 +23,12 @@ pub struct Cuts {
     tokens: Vec<u64>,
     /// When the last one began.
     paused_at: u64,
+    /// The hosts of these backups.
+    hosts: Vec<u64>,
     last: Option<Cut>,
+    /// The backups that wait for a cut, with their hosts, and when that list last changed.
+    waiting: Vec<(u64, u64)>,
+    changed_at: u64,
 }
 
 impl Cuts {
@@ -34,22 +40,13 @@ impl Cuts {
     pub fn find(&mut self, node: &mut Node, leaders: &[Option<GroupReport>]) {
         let serves = node.layout().is_some_and(|layout| !layout.is_ending)
             && leaders.iter().all(|it| it.is_some_and(|report| report.is_confirmed));
-        let Self { pause, paused_at, last, .. } = &*self;
-        let (pause, since) = (*pause, node.now() - paused_at);
+        let (pause, since) = (self.pause, node.now() - self.paused_at);
+        if let Some(cut) = self.last.as_mut().filter(|it| it.is_open && since > LATE_BACKUP_TICKS) {
+            cut.is_open = false;
+            self.report(node);
+        }
         if pause == 0 {
-            let reachable = node.roster().members.iter().filter(|it| node.is_reachable(it.id));
-            let of = |it: &Member| (node.report_of(it.id).backup, stored_groups(node, it.id).len());
-            let hosts = Vec::from_iter(reachable.map(of));
-            let tokens = Vec::from_iter(hosts.iter().map(|it| it.0).filter(|token| *token != 0));
-            let are_ready = hosts.iter().all(|(token, groups)| *token != 0 || *groups == 0)
-                || hosts.iter().all(|(_, groups)| [0, leaders.len()].contains(groups));
-            let is_new = |token| last.as_ref().is_none_or(|cut| !cut.tokens.contains(token));
-            if serves && are_ready && since >= REPEAT_TICKS && tokens.iter().any(is_new) {
-                let pause = node.config().run.wrapping_add(node.now()).max(1);
-                *self = Self { pause, tokens, paused_at: node.now(), last: None };
-                self.report(node);
-            }
-            return;
+            return self.serve_waiting(node, serves && since >= REPEAT_TICKS);
         }
         let end = |report: &Option<GroupReport>| {
             let report = report.filter(|report| report.pause == pause)?;
@@ -57,8 +54,44 @@ impl Cuts {
         };
         let ends = leaders.iter().map(end).collect::<Option<_>>().filter(|_| serves);
         if ends.is_some() || !serves || since > ELECTION_TICKS {
-            let tokens = std::mem::take(&mut self.tokens);
-            (self.pause, self.last) = (0, ends.map(|ends| Cut { tokens, ends }));
+            let (tokens, is_open) =
+                (std::mem::take(&mut self.tokens), lacks_host(node, &self.hosts));
+            (self.pause, self.last) =
+                (0, ends.map(|ends| Cut { tokens, ends, is_open, late: Vec::new() }));
+            self.report(node);
+        }
+    }
+
+    /// Begins a pause for the backups that wait, or gives them the last cut.
+    fn serve_waiting(&mut self, node: &mut Node, may_pause: bool) {
+        let served = || self.last.iter().flat_map(|cut| cut.tokens.iter().chain(&cut.late));
+        let reachable = node.roster().members.iter().filter(|it| node.is_reachable(it.id));
+        let all = reachable.filter_map(|it| Some((node.host_report(it.id)?.backup, it.id)));
+        let waiting =
+            Vec::from_iter(all.filter(|it| it.0 != 0 && served().all(|old| *old != it.0)));
+        if waiting != self.waiting {
+            (self.waiting, self.changed_at) = (waiting, node.now());
+        }
+        let (tokens, hosts): (Vec<u64>, Vec<u64>) = self.waiting.iter().copied().unzip();
+        // Backups that were started together arrive within a few seconds.
+        if hosts.is_empty()
+            || lacks_host(node, &hosts) && node.now() - self.changed_at < SILENT_TICKS
+        {
+            return;
+        }
+        let groups = BTreeSet::from_iter(hosts.iter().flat_map(|host| stored_groups(node, *host)));
+        if groups.len() == usize::from(group_count(node)) {
+            if may_pause {
+                let (pause, paused_at) =
+                    (node.config().run.wrapping_add(node.now()).max(1), node.now());
+                *self = Self { pause, tokens, hosts, paused_at, ..Self::default() };
+                self.report(node);
+            }
+        } else if let Some(cut) = self.last.as_mut().filter(|cut| cut.is_open)
+            && hosts.iter().all(|host| !self.hosts.contains(host))
+        {
+            cut.late.extend(tokens);
+            self.hosts.extend(hosts);
             self.report(node);
         }
     }
@@ -68,6 +101,14 @@ impl Cuts {
         (report.pause, report.cut) = (self.pause, self.last.clone());
         node.report_now();
     }
+}
+
+/// Returns true if a reachable host beside these has only some groups, so that its backup would
+/// need their cut.
+fn lacks_host(node: &Node, hosts: &[u64]) -> bool {
+    let is_partial = |id| (1..group_count(node).into()).contains(&stored_groups(node, id).len());
+    let mut members = node.roster().members.iter().map(|member| member.id);
+    members.any(|id| !hosts.contains(&id) && node.is_reachable(id) && is_partial(id))
 }
 
 /// The backup of this host's directory.
@@ -95,8 +136,9 @@ impl Backup {
     /// Gives the backup its cut, if the leader has one for it.
     pub fn answer(&mut self, node: &mut Node) {
         let cut = node.leader().and_then(|leader| node.host_report(leader)?.cut.as_ref());
-        let cut = cut.filter(|cut| !self.is_answered && cut.tokens.contains(&self.token));
-        if let Some(mut cut) = cut.cloned() {
+        let is_for_it = |cut: &&Cut| cut.tokens.iter().chain(&cut.late).any(|it| *it == self.token);
+        if let Some(cut) = cut.filter(|_| !self.is_answered).filter(is_for_it) {
+            let mut cut = Cut { late: Vec::new(), is_open: false, ..cut.clone() };
             let stored = stored_groups(node, node.id());
             let others = (1..).zip(&mut cut.ends).filter(|(group, _)| !stored.contains(group));
             others.for_each(|(_, end)| *end = End::default());

@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::placement::{Placement, Replica};
 use crate::refusals;
 use crate::roster::Roster;
-use crate::wire::{GroupLead, LayoutId};
+use crate::wire::{GroupLead, LayoutId, Report};
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::groups::Replicas;
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,6 +153,7 @@ impl Hosting {
     /// Tells the groups what has changed for them.
     pub fn steer_groups(&mut self, node: &Node, backup: &Backup) {
         let of_leader = node.leader().and_then(|leader| node.host_report(leader));
+        let may_be_copied = |it: &Report| it.pause != 0 || it.cut.iter().any(|cut| cut.is_open);
         let steer = Steer {
             host: node.id(),
             roster: self.roster.clone(),
@@ -160,7 +161,7 @@ impl Hosting {
             wishes: of_leader.map(|report| report.wishes.clone()).unwrap_or_default(),
             lost: lost_hosts(node).collect(),
             pause: of_leader.map(|report| report.pause),
-            keeps_logs: backup.is_under_way(),
+            keeps_logs: backup.is_under_way() || of_leader.is_some_and(may_be_copied),
             is_cut_off: node.ticks_without_leader() > 2 * LAYOUT_TICKS,
             is_stopping: node.is_stopping(),
             excluded: node.excluded(),

@@ -118,6 +118,12 @@ pub struct Cut {
     /// its host does not store.
     #[prost(message, repeated, tag = 2)]
     pub ends: Vec<End>,
+    /// Whether the backups of further hosts may still get it, so that these keep their logs.
+    #[prost(bool, tag = 3)]
+    pub is_open: bool,
+    /// Those that did.
+    #[prost(fixed64, repeated, tag = 4)]
+    pub late: Vec<u64>,
 }
 
 /// A committed entry.
