@@ -155,7 +155,7 @@ fn begin_move(node: &Node, Move { group, from, to }: Move, placement: &mut Place
         let (id, replaces) = (node.new_id(group), from.unwrap_or(0));
         // The replica of a lost host must not vote beside that of its replacement.
         let is_replaced = node.roster().members.iter().any(|it| it.replaces.contains(&replaces));
-        if is_replaced && !node.is_reachable(replaces) {
+        if is_replaced && node.is_gone(replaces) {
             placement.replicas.iter_mut().for_each(|it| it.is_leaving = it.host == replaces);
         }
         return placement.replicas.push(Replica { id, host, replaces, ..Replica::default() });

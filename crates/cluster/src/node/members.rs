@@ -4,6 +4,7 @@
 //! to leave. The leader then takes one step after the other, so a new leader completes them.
 
 use super::Node;
+use crate::limits::ELECTION_TICKS;
 use crate::roster::{Member, Roster};
 use crate::wire::{self, Report};
 use bytes::Bytes;
@@ -23,9 +24,12 @@ impl Node {
         let ready = members.iter().position(is_ready);
         let replaced = ready.map_or(&[][..], |place| &members[place].replaces);
         let is_gone = |it: &Member| {
-            it.is_voter && (it.is_leaving || replaced.contains(&it.id)) && !self.is_reachable(it.id)
+            it.is_voter && (it.is_leaving || replaced.contains(&it.id)) && self.is_gone(it.id)
         };
-        let gone = members.iter().position(|it| is_gone(it) && self.can_do_without(it.id));
+        let gone = members.iter().position(is_gone);
+        if gone.is_some_and(|place| !self.can_do_without(members[place].id)) {
+            return;
+        }
         if let Some(place) = gone.or(ready) {
             let mut roster = self.roster.clone().with_leaving(replaced);
             roster.members[place].is_voter = gone.is_none();
@@ -41,6 +45,13 @@ impl Node {
                 return self.propose_roster(&self.roster.clone().without(id));
             }
         }
+    }
+
+    /// Returns true if a member does not answer the leader, or a later one has its address.
+    pub(crate) fn is_gone(&self, id: u64) -> bool {
+        let newest = self.address_of(id).and_then(|address| self.roster.at(address).pop());
+        let is_silent = !self.is_reachable(id) || self.silence_of(id) >= ELECTION_TICKS;
+        id != self.id() && (is_silent || newest != Some(id))
     }
 
     /// A host that has just failed still counts as reachable. One that has the last roster was
