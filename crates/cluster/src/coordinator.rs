@@ -279,7 +279,7 @@ impl Lead {
         if term != self.term {
             *self = Self { term, ..Self::default() };
             let report = node.host_report_mut();
-            (report.wishes, report.pause, report.cut, report.verdicts) = Default::default();
+            (report.wishes, report.pause, report.cut) = Default::default();
             term.is_some().then(|| health.take_over(node));
         }
     }

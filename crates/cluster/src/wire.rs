@@ -236,9 +236,12 @@ pub struct Report {
     /// Whether its process was told to end.
     #[prost(bool, tag = 42)]
     pub is_stopping: bool,
-    /// From the leader: the members that have failed lately.
+    /// The members that have failed lately, as the leader has judged them.
     #[prost(message, repeated, tag = 43)]
     pub verdicts: Vec<Verdict>,
+    /// The term of that leader.
+    #[prost(uint64, tag = 44)]
+    pub verdicts_term: u64,
 }
 
 /// What the leader holds against a member. The next leader continues with it.

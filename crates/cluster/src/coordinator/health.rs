@@ -67,22 +67,22 @@ impl Health {
 
     /// Forgets all failures, at the request of an operator.
     pub fn forgive(&mut self, node: &mut Node) {
-        if self.verdicts.iter().any(|verdict| !verdict.is_silent) {
-            self.verdicts.retain(|verdict| verdict.is_silent);
-            self.publish(node);
-        }
+        self.verdicts.retain(|verdict| verdict.is_silent);
+        self.verdicts.iter_mut().for_each(|verdict| (verdict.incidents, verdict.losses) = (1, 0));
+        self.publish(node);
     }
 
     /// Continues with the verdicts of the last leader, which has failed unless it has handed over.
     pub fn take_over(&mut self, node: &mut Node) {
         self.copy_verdicts(node);
-        self.leads_since = node.now();
+        (self.leads_since, node.host_report_mut().verdicts_term) = (node.now(), node.term());
         let was_silent = node.silence_of_leader() >= DOUBT_TICKS && self.leader != node.id();
         if was_silent && node.roster().member(self.leader).is_some() {
             self.note(node, self.leader, Symptom::Silent);
         }
         self.leader = node.id();
         self.judge(node);
+        node.report_now();
     }
 
     pub fn tick(&mut self, node: &mut Node) {
@@ -207,10 +207,16 @@ impl Health {
         has_changed.then(|| node.report_now());
     }
 
-    fn copy_verdicts(&mut self, node: &Node) {
-        if let Some(report) = node.host_report(self.leader).filter(|_| self.leader != node.id()) {
-            self.verdicts.clone_from(&report.verdicts);
-        }
+    /// Takes the newest verdicts, and passes them on: the next leader may have just restarted.
+    fn copy_verdicts(&mut self, node: &mut Node) {
+        let members = node.roster().members.iter().map(|member| member.id);
+        let reports = members.chain([node.id(), self.leader]).filter_map(|id| node.host_report(id));
+        // Of equal ones, this is the last.
+        let Some(newest) = reports.max_by_key(|report| report.verdicts_term) else { return };
+        self.verdicts.clone_from(&newest.verdicts);
+        let term = newest.verdicts_term;
+        let own = node.host_report_mut();
+        (own.verdicts, own.verdicts_term) = (self.verdicts.clone(), term);
     }
 
     /// Finds links on which nothing arrives, although each of the two hosts is heard by some other.
@@ -237,6 +243,7 @@ impl Health {
 /// Returns the hosts that the leader has given up, so that their groups need not wait for them.
 pub fn lost_hosts(node: &Node) -> impl Iterator<Item = u64> {
     let report = node.leader().and_then(|leader| node.host_report(leader));
+    let report = report.filter(|report| report.verdicts_term == node.term());
     let verdicts = report.into_iter().flat_map(|report| &report.verdicts);
     verdicts.filter(|verdict| verdict.rests && verdict.is_silent).map(|verdict| verdict.id)
 }

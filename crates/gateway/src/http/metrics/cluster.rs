@@ -5,7 +5,7 @@ use super::durations::describe;
 use super::workers::escaped;
 use crate::cluster::Survey;
 use ringway_proto::{ClusterMember, ClusterStatus};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 type Row = (&'static str, &'static str, fn(&ClusterMember) -> u64);
 
@@ -58,10 +58,13 @@ pub fn write_members(text: &mut String, status: &ClusterStatus) {
     }
     let name = "ringway_link_broken";
     describe(text, name, "gauge", "1 if the messages of a member that is up do not reach another.");
-    for member in &status.members {
-        for from in member.unheard.iter().collect::<BTreeSet<_>>() {
-            let (from, to) = (escaped(from), escaped(&member.address));
-            add(text, format_args!("{name}{{from=\"{from}\",to=\"{to}\"}} 1\n"));
+    // A host that replaces itself is listed twice.
+    let hosts = BTreeMap::from_iter(status.members.iter().map(|it| (&it.address, &it.unheard)));
+    for (to, unheard) in &hosts {
+        for from in hosts.keys().filter(|from| *from != to) {
+            let (is_broken, from, to) =
+                (u8::from(unheard.contains(from)), escaped(from), escaped(to));
+            add(text, format_args!("{name}{{from=\"{from}\",to=\"{to}\"}} {is_broken}\n"));
         }
     }
 }
