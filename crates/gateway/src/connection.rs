@@ -149,7 +149,7 @@ impl Acceptor for Server {
                         }
                     }
                 });
-                match select(connection, select(pin!(session.ending()), silent)).await {
+                match select(connection, select(pin!(ending(&session)), silent)).await {
                     Either::Right((Either::Left(_), mut connection)) => {
                         connection.as_mut().graceful_shutdown();
                         let _ = connection.await;
@@ -192,6 +192,18 @@ impl Acceptor for Server {
     }
 }
 
+/// Waits until a connection should end. A follower says only at its start that it is not ready, so
+/// health checks need a new connection to learn of a change.
+async fn ending(session: &Session) {
+    const UNREADY_NS: u64 = 5_000_000_000;
+    match session.unready() {
+        Some(_) => {
+            _ = select(pin!(session.ending()), pin!(session.executor().sleep(UNREADY_NS))).await
+        }
+        None => session.ending().await,
+    }
+}
+
 /// Calls of gRPC are told by the type of their bodies. Those of web pages are refused over HTTP.
 async fn respond(mut queues: Queues, request: Request<Incoming>) -> Response<Body> {
     let (head, body) = request.into_parts();
@@ -207,7 +219,8 @@ async fn respond(mut queues: Queues, request: Request<Incoming>) -> Response<Bod
         return grpc::serve(queues, head, body).await;
     }
     // hyper moves this future about: what is large in it is better moved once.
-    let is_last = head.version < Version::HTTP_2 && queues.is_departing();
+    let is_outdated = queues.session.unready().is_some() && head.uri.path() == "/readyz";
+    let is_last = head.version < Version::HTTP_2 && (queues.is_departing() || is_outdated);
     let mut response = Box::pin(http::serve(queues, head, body)).await;
     if is_last {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
