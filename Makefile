@@ -99,6 +99,11 @@ application: ## the CPU time of an application's jobs; ARGS=--bullmq for their r
 	@bench/application.py $(TARGET)/release/ringway --go $(TARGET)/go-application \
 	  --rust $(TARGET)/release/ringway-application $(ARGS)
 
+.PHONY: pauses
+pauses: ## how long a split cluster pauses beside a failing host: make pauses ARGS="--only events"
+	cargo build --release --quiet --package ringway
+	@PYTHONPATH=clients/python/src bench/pauses.py $(TARGET)/release/ringway $(ARGS)
+
 .PHONY: versions
 versions: ## CPU time of messages and starts beside another build: make versions ARGS=old/ringway
 	cargo build --release --quiet --package ringway

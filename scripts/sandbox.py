@@ -3,6 +3,7 @@
 
 sandbox.py no-io-uring COMMAND...    io_uring is forbidden, as in a default container
 sandbox.py no-iowait-flag COMMAND... io_uring does not know NO_IOWAIT, as before Linux 6.15
+sandbox.py no-hard-links COMMAND...  hard links fail, as on many network file systems
 sandbox.py has-io-uring              exits with 0 if the host allows a shard's ring, 77 if not
 """
 
@@ -14,6 +15,7 @@ import struct
 import sys
 
 SETUP, ENTER, REGISTER = 425, 426, 427  # on all processors
+LINK_AT = 265 if os.uname().machine == "x86_64" else 37
 SINGLE_ISSUER, DEFER_TASKRUN, NO_IOWAIT = 1 << 12, 1 << 13, 1 << 7
 LOAD, EQUAL, ABOVE, AT_LEAST, HAS_BITS, RETURN = 0x20, 0x15, 0x25, 0x35, 0x45, 0x06
 NUMBER, FOURTH_ARGUMENT, FAIL, ALLOW = 0, 40, 0x50000, 0x7FFF0000
@@ -25,6 +27,7 @@ FILTERS = {
         (ABOVE, 1, 0, REGISTER),
         (RETURN, 0, 0, FAIL | errno.EPERM),
     ],
+    "no-hard-links": [(EQUAL, 0, 1, LINK_AT), (RETURN, 0, 0, FAIL | errno.EOPNOTSUPP)],
     "no-iowait-flag": [
         (EQUAL, 0, 3, ENTER),
         (LOAD, 0, 0, FOURTH_ARGUMENT),

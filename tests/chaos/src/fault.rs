@@ -38,6 +38,8 @@ pub enum Fault {
     Isolate,
     /// Nothing gets from one host to one other.
     CutLink,
+    /// A host stands still for less than a second, again and again.
+    Stutter,
     /// The disk of a host is full.
     FullDisk,
     /// A host is killed, loses its disk and joins again.
@@ -78,7 +80,7 @@ pub enum Fault {
 
 impl Fault {
     /// The faults of a cluster.
-    pub const OF_CLUSTER: [Fault; 10] = [
+    pub const OF_CLUSTER: [Fault; 11] = [
         Fault::KillServer,
         Fault::StopServer,
         Fault::DrainServer,
@@ -86,6 +88,7 @@ impl Fault {
         Fault::Unplug,
         Fault::Isolate,
         Fault::CutLink,
+        Fault::Stutter,
         Fault::FullDisk,
         Fault::EraseDisk,
         Fault::Leave,
@@ -141,6 +144,7 @@ impl Fault {
             Fault::Unplug => "hosts unplugged",
             Fault::Isolate => "hosts cut off from the others",
             Fault::CutLink => "links between two hosts cut",
+            Fault::Stutter => "hosts that stood still repeatedly",
             Fault::FullDisk => "disks filled",
             Fault::EraseDisk => "disks erased",
             Fault::Leave => "hosts that left and joined",

@@ -12,7 +12,10 @@ impl Cluster {
         let addresses = [0, 1, 2].map(|host| format!("{}:7311", self.ip(host)));
         let is_reached =
             |it: &Scrape| sums.iter().all(|(name, sum)| it.sum(name) == f64::from(*sum));
+        // On a busy machine, a host can be sick for the moment that a recording repeats.
         Scrape::when(&addresses.each_ref().map(String::as_str), is_reached)
+            .with(["ringway_member_sick", ""], 0.0)
+            .with(["ringway_link_broken", ""], 0.0)
     }
 
     fn scrape_healthy(&self) -> Scrape {
@@ -73,6 +76,10 @@ fn a_restart_raises_nothing_but_lost_hosts_do() {
     Recording::of(&one_down).fires(&["RingwayDown", "RingwayMemberFailed"]);
     let behind = back.with(["ringway_member_lag", &format!("{}:7310", cluster.ip(2))], 50_000.0);
     Recording::of(&behind).fires(&["RingwayMemberBehind"]);
+    let sick = back.with(["ringway_member_sick", &format!("{}:7310", cluster.ip(2))], 1.0);
+    Recording::of(&sick).fires(&["RingwayMemberSick"]);
+    let link = format!("from=\"{}:7310\",to=\"{}:7310\"", cluster.ip(1), cluster.ip(2));
+    Recording::of(&back.with(["ringway_link_broken", &link], 1.0)).fires(&["RingwayLinkBroken"]);
     Recording::of(&back.with(["ringway_absent_groups", ""], 1.0)).fires(&["RingwayGroupAbsent"]);
 
     cluster.erase(2);

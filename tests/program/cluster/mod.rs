@@ -2,6 +2,7 @@
 
 mod alerts;
 mod asking;
+mod availability;
 mod backlog;
 mod balanced;
 mod clocks;

@@ -23,7 +23,7 @@ impl World {
         let chance = &mut self.shared.chance;
         let any = chance.below(count);
         let victim = leader.filter(|_| chance.once_in(2)).unwrap_or(any);
-        let until_ms = self.shared.now_ms + chance.pick(&[1, 100, 1_500, 4_000, 8_000]);
+        let until_ms = self.shared.now_ms + chance.pick(&[1, 100, 800, 1_500, 4_000, 8_000]);
         let (host, member) = (&mut self.hosts[victim], format!("host-{victim}:7310"));
         match chance.below(20) {
             0 | 1 => host.crash(until_ms, &mut self.shared),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use raft::eraftpb::MessageType;
+use ringway_cluster::coordinator::Route;
 use ringway_cluster::limits::GROUPS_MAX;
 use ringway_cluster::node::{NodeConfig, Order};
 use ringway_cluster::wire::{Body, Envelope, LayoutId};
@@ -110,6 +111,14 @@ impl Host {
 
     pub fn status(&self) -> Option<ClusterStatus> {
         self.process.as_ref().map(|process| process.coordinator().status())
+    }
+
+    /// Returns true if `/readyz` would answer 200.
+    pub fn is_ready(&self) -> bool {
+        self.process.as_ref().map(Process::coordinator).is_some_and(|coordinator| {
+            let route = coordinator.route();
+            matches!(route, Route::Here | Route::Leader(_)) && coordinator.ailment(&route).is_none()
+        })
     }
 
     pub fn served_layout(&self) -> Option<LayoutId> {

@@ -4,6 +4,7 @@
 //!
 //! `SEEDS=1000` tries more seeds, and `SEED=7` begins with that one.
 
+mod availability;
 mod clients;
 mod faults;
 mod forming;

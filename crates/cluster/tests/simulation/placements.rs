@@ -7,12 +7,12 @@ use crate::splits::{RECOVER, shares};
 use crate::world::World;
 
 impl World {
-    fn status(&self) -> ClusterStatus {
+    pub fn status(&self) -> ClusterStatus {
         self.leader().and_then(|leader| self.hosts[leader].status()).unwrap_or_default()
     }
 
     /// Returns the hosts that store a group.
-    fn hosts_of(&self, group: u32) -> Vec<usize> {
+    pub fn hosts_of(&self, group: u32) -> Vec<usize> {
         let members = self.status().members;
         let stores = |host: &usize| {
             let id = format!("{:016x}", self.hosts[*host].id);
@@ -36,7 +36,7 @@ impl World {
 }
 
 /// Returns so many hosts in the zones a, b and c, with three groups on three hosts each.
-fn placed(seed: u64, hosts: usize) -> World {
+pub fn placed(seed: u64, hosts: usize) -> World {
     let mut world = World::with_hosts(seed, None, &[hosts]);
     world
         .hosts

@@ -111,6 +111,8 @@ pub struct World {
     pub loss: Rate,
     /// When a host was last asked to leave.
     pub left_ms: u64,
+    /// The newest layout whose end a leader has announced.
+    pub ended: LayoutId,
     /// Messages with their recipients, by the time of their arrival.
     in_flight: BTreeMap<u64, Vec<(usize, Vec<u8>)>>,
     /// The first proposal of each host in its last layout. It arrives again when the next begins.
@@ -171,6 +173,7 @@ impl World {
             delays_ms: vec![2; count],
             loss,
             left_ms,
+            ended: (0, 0),
             in_flight,
             first_proposals,
         }
@@ -304,6 +307,9 @@ impl World {
                 self.shared.count("heartbeats of groups");
             }
             Some(Body::Layout(layout)) => {
+                if layout.is_ending && envelope.group == 0 {
+                    self.ended = self.ended.max(layout.id());
+                }
                 let old = self.first_proposals.extract_if(to..=to, |_, it| it.0 < layout.id());
                 old.for_each(|(_, (_, late))| self.hosts[from].receive(late));
             }

@@ -11,6 +11,9 @@ use crate::fault::Fault;
 
 /// How long a fault lasts at least: sometimes less than an election.
 const LASTS_MS: (u64, u64) = (100, 4_000);
+/// The stalls of a host that stutters, each about as long as the timeout of an election.
+const STALLS: u32 = 5;
+const STALL_MS: (u64, u64) = (400, 950);
 
 /// Causes a fault on a host and removes it again. `meanwhile` waits until all clients have worked.
 pub fn cause(
@@ -66,6 +69,15 @@ pub fn cause(
             let outcome = last();
             hosts.servers[host].signal(Signal::CONT);
             outcome
+        }
+        Fault::Stutter => {
+            for _ in 0..STALLS {
+                hosts.servers[host].signal(Signal::STOP);
+                thread::sleep(Duration::from_millis(chance.between(STALL_MS.0, STALL_MS.1)));
+                hosts.servers[host].signal(Signal::CONT);
+                thread::sleep(Duration::from_secs(1));
+            }
+            last()
         }
         Fault::Unplug => during(
             format!("ip link set cable{host} nomaster"),

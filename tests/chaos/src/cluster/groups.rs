@@ -63,9 +63,7 @@ impl Hosts {
         let (client, began) = (self.client(), Instant::now());
         for group in 1..=count {
             let is_lost = victims.iter().all(|host| self.hosts_of(group).contains(host));
-            let mut names = (0..).map(|number| format!("chaos/probe/{number}"));
-            let name = names.find(|it| group_of(it, count) == group);
-            let name = name.expect("the names have no end");
+            let name = name_in("chaos/probe", group, count);
             loop {
                 let put = client.declare(&name, None).and_then(|it| client.put(it, &["probe"]));
                 match put.map_err(|error| error.to_string()) {
@@ -92,6 +90,12 @@ impl Hosts {
         let members = members.filter(|it| list(&it["stored_groups"]).contains(&group.into()));
         members.filter_map(|member| self.host_at(&member["address"])).collect()
     }
+}
+
+/// Returns a name with this prefix for a queue in one of so many groups.
+pub fn name_in(prefix: &str, group: usize, groups: usize) -> String {
+    let mut names = (0..).map(|number| format!("{prefix}/{number}"));
+    names.find(|name| group_of(name, groups) == group).expect("the names have no end")
 }
 
 /// Returns the group of a queue, as `planning::divide` of the cluster chooses it.

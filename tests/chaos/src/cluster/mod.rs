@@ -3,6 +3,7 @@
 pub mod faults;
 pub mod groups;
 pub mod hosts;
+mod pauses;
 pub mod relay;
 
 use std::os::unix::process::CommandExt;
@@ -28,6 +29,7 @@ use crate::storage::{SLACK_BYTES, Storage, await_room};
 use crate::tally::Tally;
 use crate::{PLACES, SLACK, Settings, pause};
 use hosts::Hosts;
+use pauses::{Pauses, Probe};
 use relay::Relay;
 
 /// Says that this process has namespaces of its own.
@@ -56,6 +58,7 @@ struct Run<'a> {
     interrupted: &'a AtomicBool,
     report: &'a mut Report,
     began: Instant,
+    pauses: Pauses,
 }
 
 /// Round after round until the time is over. An error ends the run, and is a violation.
@@ -75,7 +78,8 @@ pub fn run(
     let all = Vec::from_iter(Fault::OF_CLUSTER.into_iter().chain(settings.fault_of_groups()));
     let faults = if settings.only.is_empty() { &all } else { &settings.only };
     let (chance, deck, began) = (Chance::new(seed), Deck::new(faults.to_vec()), Instant::now());
-    let mut run = Run { settings, seed, hosts, chance, deck, interrupted, report, began };
+    let pauses = Pauses::default();
+    let mut run = Run { settings, seed, hosts, chance, deck, interrupted, report, began, pauses };
     let end = began + *settings.duration;
     for number in (1..).take_while(|_| Instant::now() < end && !interrupted.load(Ordering::Relaxed))
     {
@@ -85,9 +89,11 @@ pub fn run(
     }
     run.hosts.settle().inspect_err(|_| run.print_logs())?;
     relay.map_or(Ok(()), Relay::end)?;
-    let Some(backlog) = backlog else { return Ok(()) };
-    backlog.end()?;
-    (0..settings.hosts.into()).try_for_each(|host| await_room(hosts::data(host).as_ref()))
+    if let Some(backlog) = backlog {
+        backlog.end()?;
+        (0..settings.hosts.into()).try_for_each(|host| await_room(hosts::data(host).as_ref()))?;
+    }
+    run.pauses.judge()
 }
 
 impl Run<'_> {
@@ -159,7 +165,7 @@ impl Run<'_> {
         while pause(*self.settings.every, &mut self.chance, until, self.interrupted) {
             let (fault, leader) = (self.deck.draw(&mut self.chance), self.hosts.whole()?);
             if self.settings.balanced {
-                self.hosts.ask(leader, "balance")?;
+                self.hosts.status = self.hosts.ask(leader, "balance")?;
                 member::await_work(members)?;
             }
             let any = self.chance.below(self.hosts.servers.len());
@@ -169,9 +175,11 @@ impl Run<'_> {
             println!("{seconds:8.1} s  {name}: host {host}, while host {leader} leads{under_way}");
             *self.report.faults.entry(fault).or_default() += 1;
             let before = self.hosts.received_bytes()?;
+            let probe = Probe::start(&self.hosts, fault, host);
             faults::cause((fault, host), &mut self.hosts, &mut self.chance, || {
                 member::await_work(members)
             })?;
+            probe.into_iter().for_each(|probe| self.pauses.add(probe));
             reliefs.push(Relief::now(fault, members.iter().map(|member| member.number)));
             self.hosts.whole()?;
             // Before a group is lost, all groups move to three hosts.
