@@ -43,7 +43,7 @@ spec:
   replicas: 3
   # An ordered start would wait for the first pod, which is not ready without the others.
   podManagementPolicy: Parallel
-  # A pod is ready when it knows the leader. It gets this time to catch up before the next one stops.
+  # A pod is ready when it has its data. After this time it leads its partitions again.
   minReadySeconds: 30
   updateStrategy: { type: RollingUpdate }
   selector:

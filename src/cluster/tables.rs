@@ -34,7 +34,8 @@ pub fn print_members(status: &ClusterStatus) -> Outcome {
 /// Returns a sentence for each thing that is wrong with a member, and that its row does not show.
 fn findings(status: &ClusterStatus, member: &ClusterMember) -> Vec<String> {
     let ClusterMember { address, last_failure, .. } = member;
-    let broken = |other| format!("{other} does not reach {address}: check the network between them");
+    let broken =
+        |other| format!("{other} does not reach {address}: check the network between them");
     let mut all = Vec::from_iter(member.unheard.iter().map(broken));
     if member.sick {
         all.push(format!("{address} fails again and again; the last time, {last_failure}"));
