@@ -21,13 +21,16 @@ pub(crate) struct Piece {
     /// delivery.
     pub first_ms: u32,
     /// How often the messages returned because their consumer disappeared or was too slow, up to
-    /// [`SUSPECT`]. A byte would leave padding whose copies stall the CPU.
+    /// [`LOSSES_MAX`]. A byte would leave padding whose copies stall the CPU.
     pub losses: u32,
 }
 
 /// The number of losses that makes a message a suspect. It may crash its consumer, and is delivered
 /// alone.
 pub(crate) const SUSPECT: u32 = 2;
+/// Beyond [`SUSPECT`], only the losses count that have used no attempt, because several suspects
+/// ran together. With this number a message is always delivered alone, and each loss uses one.
+pub(crate) const LOSSES_MAX: u32 = SUSPECT + 2;
 
 /// Returns the time in the form in which a piece stores it: the low 32 bits of the monotonic
 /// clock's milliseconds.

@@ -14,7 +14,7 @@ use crate::clock::Now;
 use crate::containers::slab::NIL;
 use crate::log::changes::Change;
 use crate::log::dead_letter::{LastError, Reason};
-use crate::log::piece::{Piece, SUSPECT};
+use crate::log::piece::{LOSSES_MAX, Piece};
 use crate::state::caller::Caller;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::{End, Found, Lease, Taker};
@@ -308,10 +308,11 @@ impl Store {
             };
             let mut front = self.segments.split(&mut piece, until);
             if matches!(end, End::Abandoned(..)) && (may_have_crashed || front.is_suspect()) {
-                if front.is_suspect() && !is_alone {
-                    end = End::Undelivered(now);
+                if !front.is_suspect() {
+                    front.losses += 1;
+                } else if !is_alone && front.losses < LOSSES_MAX {
+                    (front.losses, end) = (front.losses + 1, End::Undelivered(now));
                 }
-                front.losses = front.losses.saturating_add(1).min(SUSPECT);
                 let group = self.catalog.at_mut(holder.slot).groups.at_mut(holder.group);
                 group.waits.suspects_passed = 0;
             }

@@ -340,7 +340,7 @@ impl Store {
             End::GivenBack(now) => self.come_back(holder, piece, None, 0, now),
             End::Lost(now) => {
                 if !self.catalog.at(holder.slot).retries_by_timeout() {
-                    piece.losses = piece.losses.saturating_add(1).min(SUSPECT);
+                    piece.losses += u32::from(!piece.is_suspect());
                 }
                 self.come_back(holder, piece, None, 0, now);
             }

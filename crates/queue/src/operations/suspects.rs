@@ -21,6 +21,8 @@
 //! pool leaves all its jobs as suspects when it is killed, and jobs can be long. So it gets other
 //! messages again after [`SUSPECT_WAIT_MS`]. Of more than [`ALONE_MAX`] suspects, each delivery has
 //! twice as many as the one before. If such a delivery is lost, it does not count as an attempt.
+//! Its suspects then run at most [`ALONE_MAX`] at a time, and after another such loss alone. So a
+//! job runs at most twice more than its limit says.
 //!
 //! None of these methods does any work while the partition has no suspects.
 
@@ -35,7 +37,7 @@ use super::turns::Turn;
 use crate::clock::{Now, deadline_ns};
 use crate::limits::SUSPECT_WAIT_MS;
 use crate::log::logs::priority_of;
-use crate::log::piece::{Budget, Piece};
+use crate::log::piece::{Budget, LOSSES_MAX, Piece, SUSPECT};
 use crate::log::segments::Segments;
 use crate::log::timers::{Timer, arm_earlier};
 use crate::origin::Origin;
@@ -324,7 +326,7 @@ impl Store {
             true => passed.saturating_add(1),
             false => (passed / PASSED_PER_MORE).clamp(1, TOGETHER_MAX),
         };
-        let Budget { messages_max, bytes_max: mut bytes_left } =
+        let Budget { mut messages_max, bytes_max: mut bytes_left } =
             limits(take, together.min(take.messages_max));
         let mut pieces: Vec<Piece> = Vec::new();
         while pieces.len() < messages_max.max(1) as usize {
@@ -336,7 +338,13 @@ impl Store {
             }
             taken.is_cold = !self.segments.is_ready(&piece);
             let is_counted = if is_shared { queue.has_limits() } else { queue.control.is_some() };
-            let is_full = !pieces.is_empty() && (piece.bytes > bytes_left || is_counted);
+            messages_max = match piece.losses {
+                ..=SUSPECT => messages_max,
+                LOSSES_MAX.. => 1,
+                _ => messages_max.min(ALONE_MAX as u32),
+            };
+            let is_full = !pieces.is_empty()
+                && (piece.bytes > bytes_left || is_counted || pieces.len() as u32 >= messages_max);
             if taken.is_cold || is_full || !queue.allows(&self.segments, group, &piece, now) {
                 queue.logs.of_mut(piece.sequence).cursors.at_mut(group).give_back(piece);
                 break;

@@ -96,7 +96,7 @@ impl Store {
         if piece.losses > 0 && piece.deliveries + 1 == limit {
             // The next delivery is the last one. Deliver the message alone, so that no other
             // message can make it fail.
-            piece.losses = SUSPECT;
+            piece.losses = piece.losses.max(SUSPECT);
         }
         let delay_ms = match delay_ms {
             None => 0,

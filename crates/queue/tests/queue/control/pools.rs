@@ -157,18 +157,19 @@ fn refused_jobs_outlast_the_restart_of_the_only_pool_that_can_run_them() {
 /// Each round lasts a second, and the job `poison` crashes the pool in it.
 #[test]
 fn many_suspects_run_in_few_rounds_and_only_the_guilty_one_dies() {
-    for poison in [None, Some(0), Some(1), Some(57), Some(199)] {
+    for poison in [None, Some(0), Some(1), Some(57), Some(120), Some(199)] {
         let options = QueueOptions { deliveries_max: 2, ..QueueOptions::default() };
         let (mut shop, mut pool) = (Shop::with("", options), 1);
         for job in 0..200 {
             shop.put(&job.to_string(), &[], 1).unwrap();
         }
         shop.start_pool(pool, PoolKind::SharedProcess, 256);
-        let (mut done, mut rounds) = (BTreeSet::new(), 0);
+        let (mut done, mut rounds, mut runs) = (BTreeSet::new(), 0, [0; 200]);
         for _ in 0..200 {
             let jobs = shop.pushed();
             jobs.iter().for_each(|job| shop.begin(job));
             rounds += u32::from(!jobs.is_empty());
+            jobs.iter().for_each(|job| runs[job.payload.parse::<usize>().unwrap()] += 1);
             if pool == 1 || jobs.iter().any(|job| job.payload.parse().ok() == poison) {
                 shop.lose_pool(pool);
                 pool += 1;
@@ -184,7 +185,23 @@ fn many_suspects_run_in_few_rounds_and_only_the_guilty_one_dies() {
         assert_eq!(done, BTreeSet::from_iter((0..200).filter(|job| Some(*job) != poison)));
         assert!(shop.pushed().is_empty());
         assert!(rounds <= if poison.is_some() { 45 } else { 10 }, "{poison:?}: {rounds}");
+        assert!(runs.iter().all(|runs| *runs <= 2 + 2), "{poison:?}: {runs:?}");
     }
+}
+
+/// Payments rely on this. The server cannot know what a lost job has done already.
+#[test]
+fn a_job_with_one_attempt_never_begins_twice() {
+    let options = QueueOptions { deliveries_max: 1, ..QueueOptions::default() };
+    let mut shop = Shop::with("", options);
+    shop.put("begun", &[], 20).unwrap();
+    shop.put("fetched", &[], 1).unwrap();
+    shop.start_pool(1, PoolKind::SharedProcess, 32);
+    shop.pushed()[..20].iter().for_each(|job| shop.begin(job));
+    shop.lose_pool(1);
+    shop.stage.advance(60_000);
+    shop.start_pool(2, PoolKind::SharedProcess, 32);
+    assert_eq!(shop.only_push().payload, "fetched");
 }
 
 #[test]
