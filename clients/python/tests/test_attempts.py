@@ -118,6 +118,28 @@ def test_a_task_without_retries_runs_once_if_it_exceeds_the_deadline(pool: Pool)
     assert pool.read("runs-job") in ("x", ""), "a busy host may end it before it has written"
 
 
+HANDLED = """
+@app.task
+def alarm(failed: ringway.FailedJob):
+    with open("alarms", "a") as file:
+        print(failed.task, *failed.args, file=file)
+
+app.task(name="handled", retries=0, on_failure=alarm)(work)
+"""
+
+
+@both_modes
+def test_a_plain_put_gets_the_handler_of_its_task(pool: Pool, mode: Mode) -> None:
+    start_tasks(pool, *mode, code=TASKS + HANDLED)
+    runs(pool, "handled", "crash")
+    pool.wait(lambda: pool.read("alarms") == "handled crash\n")
+    pool.stop()
+    start_tasks(pool, *mode, code=TASKS + HANDLED.replace(", on_failure=alarm", ""))
+    runs(pool, "handled", "raise")
+    pool.wait(lambda: (it := pool.queue.stat())["ready"] + it["leased"] == 0)
+    assert pool.read("alarms") == "handled crash\n", "the new version has no handler"
+
+
 def test_a_task_without_retries_runs_once_if_its_pool_is_killed(pool: Pool) -> None:
     start_tasks(pool)
     pool.queue.put('{"task": "once", "args": ["hang"]}', id="job")

@@ -209,6 +209,25 @@ def test_a_job_carries_its_limits_and_its_handler(app: ringway.Tasks) -> None:
             assert refund.job("handler").result(PATIENCE) == ["a", "charge", 3, "no", args]
 
 
+def test_a_step_gets_the_handler_of_its_task(address: str, app: ringway.Tasks) -> None:
+    told = []
+
+    @app.task
+    def refund(failed: ringway.FailedJob) -> None:
+        told.append((failed.task, failed.error))
+
+    @app.task(on_failure=refund)
+    def charge(*_: object) -> None:
+        raise OSError("no bank")
+
+    with ringway.connect(address) as client, running(app.work):
+        flow = client.flow(app.name)
+        flow.define(f'[a]\nqueue = "{app.name}"\ntask = "charge"\nretries = 1')
+        assert flow.start().wait(PATIENCE).state == "failed"
+        until(lambda: (it := app.queue.stat())["ready"] + it["leased"] == 0 and told, PATIENCE)
+    assert told == [("charge", "OSError: no bank")]
+
+
 class Patch(pydantic.BaseModel):
     email: str | None = None
     customers: list[Customer] = []

@@ -67,4 +67,7 @@ def test_a_time_limit_and_a_handler(project: Project, shop: Any, tmp_path: Path)
     with working(project, tmp_path):
         result = shop.hangs_too_long.enqueue()
         until((tmp_path / f"mourned-{result.id}").exists, PATIENCE)
+        queue = project.client.open(f"{project.prefix}default")
+        queue.put('{"task": "shop.tasks.hangs_too_long"}', id="plain")
+        until((tmp_path / "mourned-plain").exists, PATIENCE)
     assert "took longer" in finished(result).errors[0].traceback

@@ -77,6 +77,7 @@ operations! {
     Ask::Begin(_) => "begin", TAKE, AGAIN, None;
     Ask::Postpone(_) => "postpone", TAKE, AGAIN, None;
     Ask::Refuse(_) => "refuse", TAKE, AGAIN, None;
+    Ask::Handlers(_) => "handlers", TAKE, AGAIN, None;
     Ask::Queue(OfQueue::Definition {}) => "queue.definition", ANY, AGAIN, None;
     Ask::Queue(OfQueue::Define(_)) => "queue.define", ADMIN, ONCE, Some("define");
     Ask::Queue(OfQueue::Create(..)) => "queue.create", ADMIN, ONCE, Some("create");

@@ -75,6 +75,8 @@ pub enum Ask {
     Postpone(Postpone),
     /// Tells the server that a pool cannot run a leased job. Reply: [`Passed`].
     Refuse(Refuse),
+    /// Names the failure handlers of a pool's tasks. Reply: false if the lease has ended.
+    Handlers(TaskHandlers),
     /// Shows what uses memory and disk. The first request goes to [`FIRST_PARTITION`].
     /// Reply: [`Usage`](crate::usage::Usage).
     Usage(crate::usage::Start),
@@ -86,6 +88,7 @@ impl Ask {
         match self {
             Self::Begin(Begin { lease, .. })
             | Self::Postpone(Postpone { lease, .. })
+            | Self::Handlers(TaskHandlers { lease, .. })
             | Self::Refuse(Refuse { lease, .. }) => Some(*lease),
             _ => None,
         }
@@ -159,6 +162,27 @@ pub enum Passed {
     Stale,
     /// All pools have refused it. It is still leased: report its failure.
     Last,
+}
+
+/// The failure handlers of a pool's tasks, for the jobs that name none.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TaskHandlers {
+    /// A lease of the pool. It stands for its group, and for the part of a spread queue.
+    pub lease: u64,
+    /// The handler of each task; empty if it has none.
+    pub tasks: BTreeMap<String, String>,
+}
+
+/// Returns the name of the task that a payload calls.
+pub fn task_in(payload: &[u8]) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Call {
+        task: String,
+    }
+    let json = str::from_utf8(payload).ok()?.trim_start_matches('\u{feff}').trim_start();
+    // serde would also read a list.
+    json.starts_with('{').then(|| from_json(json).ok().map(|call: Call| call.task))?
 }
 
 /// The payload of the job that follows a final failure.

@@ -23,6 +23,20 @@ pub struct Attempts {
     pub asking: Vec<(usize, Job)>,
 }
 
+impl Attempts {
+    /// Takes the limits of newly loaded code. An entry with "on_failure", a task and its handler,
+    /// separated by tabs, only has a meaning by its name.
+    pub fn set_task_limits(&mut self, mut limits: TaskLimits) {
+        let entries = limits.extract_if(|name, _| name.starts_with("on_failure\t"));
+        let handlers = entries.filter_map(|(name, _)| {
+            let (task, handler) = name.split_once('\t')?.1.rsplit_once('\t')?;
+            Some((task.to_owned(), handler.to_owned()))
+        });
+        self.consent.set_handlers(handlers.collect());
+        self.task_limits = limits;
+    }
+}
+
 /// Returns the name of the task that a job's line calls.
 fn task(line: &[u8]) -> Option<String> {
     #[derive(Deserialize)]

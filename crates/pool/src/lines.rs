@@ -75,7 +75,7 @@ impl Pool {
         if let Line::Ready(limits) = &mut parsed
             && let Some(limits) = limits.take().filter(|_| is_starting && !worker.is_outdated)
         {
-            self.attempts.task_limits = limits;
+            self.attempts.set_task_limits(limits);
         }
         let hint = match parsed {
             Line::Answer(_, Err(failed)) if is_starting => {

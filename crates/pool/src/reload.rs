@@ -214,7 +214,7 @@ impl Pool {
         (code.works, code.failures) = (launcher.is_ready_at_once(), 0);
         code.complaint.clear();
         if let Some(limits) = launcher.task_limits() {
-            self.attempts.task_limits.clone_from(limits);
+            self.attempts.set_task_limits(limits.clone());
         }
         code.launcher = Some(Arc::new(launcher));
         code.manner = Rc::default();

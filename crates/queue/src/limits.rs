@@ -169,3 +169,9 @@ pub(crate) const SUCCESSOR_WAIT_NS: u64 = 60_000_000_000;
 /// Refusals of pools that a partition remembers at least, and for how long after their last use.
 pub(crate) const REFUSALS_MAX: usize = 32_768;
 pub(crate) const REFUSALS_KEPT_NS: u64 = 2 * REFUSED_WAIT_NS;
+/// Bytes of the failure handlers that pools have announced for a queue, in JSON. Each change of
+/// them records all.
+pub(crate) const HANDLERS_BYTES_MAX: usize = 32 << 10;
+/// The time to live of a failure handler's job, almost 100 years. Only this value replaces a
+/// shorter one of the queue. Unlike a header, it is known while the record is on the disk.
+pub(crate) const HANDLER_TTL_MS: u64 = ringway_protocol::limits::DURATION_MS_MAX - 7_311;

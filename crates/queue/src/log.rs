@@ -610,16 +610,20 @@ impl Log {
 
     /// Returns when the next message for a group was put, in milliseconds of the monotonic clock.
     /// Also returns how many adjacent messages, starting with this one, were put before
-    /// `before_ms`.
+    /// `before_ms`. Ignores the returned messages before the sequence `from`.
     pub fn first_put(
         &mut self,
         segments: &mut Segments,
         group: usize,
+        from: u64,
         before_ms: u64,
     ) -> Option<(u64, u32)> {
-        let returned = self.cursors.at(group).returned_runs(0).next();
+        let returned = self.cursors.at(group).returned_runs(from).next();
         let (slot, sequence, count) = match returned {
-            Some(run) => (run.slot, run.sequence, run.count),
+            Some(run) => {
+                let first = run.sequence.max(from);
+                (run.slot, first, run.count - (first - run.sequence) as u32)
+            }
             None => {
                 self.step_over_holes(segments, group)?;
                 let cursor = self.cursors.at(group);

@@ -10,6 +10,7 @@ pub(crate) mod ending;
 pub(crate) mod features;
 pub(crate) mod free;
 pub(crate) mod groups;
+pub(crate) mod handlers;
 pub(crate) mod held;
 pub(crate) mod kept;
 pub(crate) mod keys;

@@ -279,6 +279,10 @@ class Tasks:
         times = {f"timeout\t{name}": ceil(it.timeout * 1000) for name, it in terms if it.timeout}
         return {name: it.attempts for name, it in terms if it.attempts} | times
 
+    def task_handlers(self) -> dict[str, str]:
+        """The failure handler of each task, or an empty name, for jobs that do not carry one."""
+        return {name: task._headers.get(ON_FAILURE, "") for name, task in self.tasks.items()}
+
     def job_terms(self, job: Job) -> Terms:
         """How :meth:`work` runs a job. One of a schedule or a step may not carry its limits."""
         task = self.tasks.get(task_in(job.payload) or "")

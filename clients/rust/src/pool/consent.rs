@@ -4,9 +4,10 @@
 //! the oldest first attempts for begun, one for each worker. That is not exact, so a job waits for
 //! the server's reply whenever it could be on its last attempt.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use ringway_jobs::words::TaskHandlers;
 use tokio::time::sleep;
 
 use super::{Claim, News, Outlet, PAUSE};
@@ -15,6 +16,8 @@ use crate::{Code, Error, JobBegin, JobBegun};
 
 /// How long the pool does not report to a server that has not understood a report.
 const UPGRADE_EVERY: Duration = Duration::from_secs(10);
+/// How often a busy pool names its failure handlers. During a deploy, an old pool replaces them.
+const HANDLERS_EVERY: Duration = Duration::from_secs(10);
 
 /// The facts that decide which jobs have to wait for the server's reply.
 pub struct Consent<J> {
@@ -29,6 +32,10 @@ pub struct Consent<J> {
     refused: Option<Instant>,
     /// The sources and partitions whose subscriptions have begun a job.
     known: HashSet<(usize, usize)>,
+    /// The failure handler of each task, or an empty name.
+    handlers: BTreeMap<String, String>,
+    /// When each subscription has last named them.
+    named: HashMap<(usize, usize), Instant>,
 }
 
 /// What follows from the server's reply about a job.
@@ -45,7 +52,23 @@ pub enum Verdict {
 impl<J: 'static> Consent<J> {
     pub fn new(client: Client, news: Outlet<J>, workers: usize) -> Self {
         let (queue_limit, has_control, refused, known) = Default::default();
-        Self { client, news, workers: workers as u32, queue_limit, has_control, refused, known }
+        let (workers, (handlers, named)) = (workers as u32, Default::default());
+        Self { client, news, workers, queue_limit, has_control, refused, known, handlers, named }
+    }
+
+    /// Sets the failure handlers of the pool's tasks, which the server gets before the next job.
+    pub fn set_handlers(&mut self, handlers: BTreeMap<String, String>) {
+        if handlers != self.handlers {
+            (self.handlers, self.named) = (handlers, HashMap::new());
+        }
+    }
+
+    fn are_handlers_due(&self, job: &Claim) -> bool {
+        !self.handlers.is_empty()
+            && self
+                .named
+                .get(&subscription(job))
+                .is_none_or(|at| job.arrived > *at + HANDLERS_EVERY)
     }
 
     /// Whether the server takes reports. Otherwise each delivery counts as an attempt.
@@ -66,17 +89,27 @@ impl<J: 'static> Consent<J> {
                 || job.attempts_max == 1 || self.queue_limit.is_none_or(|limit| limit == 1),
                 |limit| limit == 1,
             );
-        !job.is_reported
-            && (may_be_last || is_late || !self.known.contains(&subscription(job)))
-            && self.is_taken()
+        let is_first = || !self.known.contains(&subscription(job)) || self.are_handlers_due(job);
+        !job.is_reported && (may_be_last || is_late || is_first()) && self.is_taken()
     }
 
     /// Asks the server. [`News::Begun`] follows, for [`Consent::note`].
-    pub fn ask(&self, job: &Claim, is_late: bool) {
+    pub fn ask(&mut self, job: &Claim, is_late: bool) {
         let report = JobBegin { is_late, ..self.report_of(job) };
         let (client, news) = (self.client.clone(), self.news.clone());
         let (queue, number) = (job.lease.taken.queue, job.number);
+        let handlers = self.are_handlers_due(job).then(|| {
+            self.named.insert(subscription(job), Instant::now());
+            TaskHandlers { lease: report.lease, tasks: self.handlers.clone() }
+        });
         tokio::spawn(async move {
+            if let Some(handlers) = handlers
+                && let has_any = handlers.tasks.values().any(|it| !it.is_empty())
+                && let Err(error) = client.hub.name_handlers(queue, handlers).await
+                && has_any
+            {
+                log::warn!("the server has not stored the failure handlers of the tasks: {error}");
+            }
             let reply = client.begin_job(queue, &report).await;
             if reply.as_ref().is_err_and(|error| !is_too_old(error)) {
                 // The job returns to the queue, and would come back at once.
@@ -111,6 +144,7 @@ impl<J: 'static> Consent<J> {
     /// Notes that the subscriptions of a source have ended.
     pub fn forget(&mut self, source: usize) {
         self.known.retain(|(of_source, _)| *of_source != source);
+        self.named.retain(|(of_source, _), _| *of_source != source);
         self.refused = None;
     }
 

@@ -205,6 +205,15 @@ fn beginning(text: &str) -> &str {
 
 #[cfg(feature = "tokio")]
 impl<L: crate::link::Link> crate::link::hub::Hub<L> {
+    /// Names the failure handlers of a pool's tasks. Returns false if the lease has ended.
+    pub(crate) async fn name_handlers(
+        &self,
+        queue: QueueId,
+        handlers: ringway_jobs::words::TaskHandlers,
+    ) -> Result<bool, Error> {
+        self.send_control(self.deadline(), queue, &Ask::Handlers(handlers)).await
+    }
+
     /// Passes a job that this pool cannot run to the others. Returns `None` if it is still leased,
     /// because all have refused it.
     pub(crate) async fn refuse_job(

@@ -255,6 +255,27 @@ impl Log {
         Some((piece, returned))
     }
 
+    /// Like [`Log::next_of_all`], but ignores the returned messages before the sequence `from`.
+    pub fn next_from(
+        &mut self,
+        segments: &mut Segments,
+        group: usize,
+        from: u64,
+        messages_max: u32,
+    ) -> Option<(Piece, bool)> {
+        if from == 0 {
+            return self.next_of_all(segments, group, messages_max);
+        }
+        let cursor = self.cursors.at_mut(group);
+        let returned = cursor.returned_runs(from).next().map(|run| run.sequence.max(from));
+        let budget = Budget { messages_max, bytes_max: u32::MAX };
+        let piece = match returned {
+            Some(sequence) => cursor.take_returned(segments, sequence, messages_max),
+            None => self.next_ahead(segments, group, budget, true),
+        };
+        Some((piece?, returned.is_some()))
+    }
+
     /// Takes messages that are new to the group, like [`Log::next_piece`], but ignores returned
     /// ones.
     #[inline]

@@ -143,6 +143,7 @@ impl Store {
         queue.check();
         let slot = id.slot() as u32;
         if options.ttl_ms != before.ttl_ms {
+            queue.forget_spared();
             if let Some(timer) = queue.lifetimes.take() {
                 self.wheel.disarm(timer);
             }

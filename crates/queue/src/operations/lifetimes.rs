@@ -5,7 +5,7 @@
 //! queue with a time to live checks its oldest messages from time to time, and a message with its
 //! own time to live has an entry in a timer queue. A message expires for each group that is not
 //! done with it. A leased message does not expire, but it does when it returns and would be
-//! delivered again.
+//! delivered again. The job of a failure handler outlives the time to live of its queue.
 
 use ringway_protocol::Rejection;
 
@@ -149,9 +149,31 @@ impl Store {
     pub(crate) fn end_culled(&mut self, slot: u32, group: usize, now: Now) {
         let mut expired = std::mem::take(&mut self.selection.expired);
         for (piece, claimed) in expired.drain(..) {
-            self.end_expired(GroupSlot { slot, group }, piece, claimed, now);
+            self.end_or_spare(GroupSlot { slot, group }, piece, claimed, now);
         }
         self.selection.expired = expired;
+    }
+
+    /// Like [`Store::end_expired`] for messages that were chosen by their age alone. The jobs of
+    /// failure handlers among them are ready again with the next timer. Returns true if there were
+    /// any.
+    fn end_or_spare(&mut self, holder: GroupSlot, piece: Piece, claimed: bool, now: Now) -> bool {
+        let queue = self.catalog.at(holder.slot);
+        if !queue.mortal || queue.options.ttl_ms == 0 || !queue.answers(holder.group) {
+            self.end_expired(holder, piece, claimed, now);
+            return false;
+        }
+        let mut stretches = std::mem::take(&mut self.stretches);
+        queue.cull(&self.segments, piece, now, |piece, expired| stretches.push((piece, expired)));
+        let spares = stretches.iter().any(|(_, expired)| !expired);
+        for (piece, expired) in stretches.drain(..) {
+            match expired {
+                true => self.end_expired(holder, piece, claimed, now),
+                false => self.keep_back(holder, piece, claimed, now.ns),
+            }
+        }
+        self.stretches = stretches;
+        spares
     }
 
     /// Ends expired messages of a group that are neither leased nor ready. `claimed` tells whether
@@ -248,6 +270,8 @@ impl Store {
             let pause_ms = if self.segments.changes.lacks_room(slot) { NO_ROOM_MS } else { 1 };
             let at_ns = next_ms.max(now.ms() + u64::from(pause_ms)).saturating_mul(1_000_000);
             queue.lifetimes = Some(self.wheel.arm(at_ns, Timer::Lifetimes(slot)));
+        } else {
+            queue.forget_spared();
         }
     }
 
@@ -282,8 +306,10 @@ impl Store {
             let queue = self.catalog.at_mut(slot);
             queue.logs.get(priority)?;
             let (before_ms, needs_records) = (queue.oldest_put_ms(now), queue.keeps_expired());
+            let spared = queue.known_handlers().map(|it| &it.spared_until);
+            let from = spared.and_then(|it| it.get(&(group, priority)).copied()).unwrap_or(0);
             let log = queue.logs.at_mut(priority);
-            let (put_ms, expired) = log.first_put(&mut self.segments, group, before_ms)?;
+            let (put_ms, expired) = log.first_put(&mut self.segments, group, from, before_ms)?;
             let count = expired.min(*left);
             let budget = Budget { messages_max: count, bytes_max: u32::MAX };
             let segments = &mut self.segments;
@@ -294,9 +320,12 @@ impl Store {
             {
                 return Some(put_ms);
             }
-            let (piece, claimed) = log.next_of_all(&mut self.segments, group, count)?;
+            let (piece, claimed) = log.next_from(&mut self.segments, group, from, count)?;
             *left -= piece.count;
-            self.end_expired(GroupSlot { slot, group }, piece, claimed, now);
+            if self.end_or_spare(GroupSlot { slot, group }, piece, claimed, now) {
+                let spared = &mut self.catalog.at_mut(slot).handlers().spared_until;
+                spared.insert((group, priority), piece.end());
+            }
         }
     }
 

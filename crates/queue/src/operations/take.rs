@@ -596,7 +596,7 @@ impl Queue {
         if needs_records && log.next_in_memory(segments, group, Budget::ONE) == 0 {
             return None;
         }
-        let (_, expired) = log.first_put(segments, group, before_ms)?;
+        let (_, expired) = log.first_put(segments, group, 0, before_ms)?;
         log.next_ahead(segments, group, Budget { messages_max: expired, bytes_max: u32::MAX }, true)
     }
 

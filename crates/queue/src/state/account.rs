@@ -183,13 +183,16 @@ impl Queue {
         let settings = rare.settings_bytes.get().unwrap_or_else(|| self.measure_settings(rare));
         rare.settings_bytes.set(Some(settings));
         let stopped = rare.stopped_move.as_ref().map_or(0, |_| STOPPED_MOVE_BYTES);
-        settings + Bytes::new(size_of::<Rare>() + stopped, 0)
+        let handlers = rare.handlers.as_deref().map_or(0, |it| size_of_val(it) + it.heap_bytes());
+        settings + Bytes::new(size_of::<Rare>() + stopped + handlers, 0)
     }
 
     fn measure_settings(&self, Rare { known_to_plane: plane, featured, .. }: &Rare) -> Bytes {
         let mut json = Vec::new();
         let Ok(()) = self.write_features(|change| {
-            featured.iter().for_each(|_| change.encode(&mut json));
+            if featured.is_some() || self.task_handlers().is_some() {
+                change.encode(&mut json);
+            }
             Ok::<_, std::convert::Infallible>(())
         });
         let tables =

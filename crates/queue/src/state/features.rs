@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringway_jobs::definition::Features;
 use ringway_jobs::moves::{self, Plan, Task, Trail};
-use ringway_jobs::words::{Controls, to_json};
+use ringway_jobs::words::{Controls, from_json, to_json};
 use ringway_protocol::{Code, LeaseId, Rejection};
 
 use super::queue::Queue;
@@ -20,6 +20,8 @@ pub(crate) const TOO_LONG: Rejection =
 /// The label under which [`Queue::has_chosen_limits`] is stored. Earlier versions keep a label that
 /// they do not know, so this needs no new format.
 const CHOSEN_LIMITS: &str = "ringway-chosen-limits";
+/// The label under which [`Queue::task_handlers`] are stored, in JSON.
+const HANDLERS: &str = "ringway-failure-handlers";
 
 /// The state of a queue that uses features.
 #[derive(Debug, Default)]
@@ -52,7 +54,7 @@ impl Queue {
         if limits != Controls::default() {
             write(&Change::Controlled { queue, controls: &to_json(&limits) })?;
         }
-        if featured.is_some() || self.has_chosen_limits {
+        if featured.is_some() || self.has_chosen_limits || self.task_handlers().is_some() {
             write(&Change::Settings { queue, settings: &self.settings_json() })?;
         }
         featured.map_or(Ok(()), |it| write(&Change::Moves { queue, tasks: &it.moves.to_json() }))
@@ -63,13 +65,19 @@ impl Queue {
         let mut features = self.features().cloned().unwrap_or_default();
         features.labels.remove(CHOSEN_LIMITS);
         features.labels.extend(self.has_chosen_limits.then(|| (CHOSEN_LIMITS.into(), "1".into())));
+        features.labels.remove(HANDLERS);
+        features.labels.extend(self.task_handlers().map(|it| (HANDLERS.into(), to_json(it))));
         features.settings_json()
     }
 
     /// Applies the change `Settings`.
     pub fn apply_settings(&mut self, mut new: Features) {
         self.has_chosen_limits = new.labels.remove(CHOSEN_LIMITS).is_some();
-        if self.features().is_some() || !self.has_chosen_limits || new != Features::default() {
+        let handlers = new.labels.remove(HANDLERS).and_then(|json| from_json(&json).ok());
+        let has_handlers = handlers.is_some();
+        let have_changed = self.set_task_handlers(handlers.unwrap_or_default());
+        let is_for_labels = self.has_chosen_limits || has_handlers || have_changed;
+        if self.features().is_some() || !is_for_labels || new != Features::default() {
             let features = &mut self.featured().features;
             *features = new.with_limits(features.limits());
         }

@@ -11,12 +11,14 @@ use super::control::Control;
 use super::dedup::Memory;
 use super::features::Featured;
 use super::groups::{Counters as GroupCounters, Group, Groups};
+use super::handlers::Handlers;
 use super::held::HeldList;
 use super::keys::Keys;
 use crate::clock::Now;
 use crate::containers::rarely::Rarely;
 use crate::containers::rate::Meter;
 use crate::containers::wheel::TimerId;
+use crate::limits::HANDLER_TTL_MS;
 use crate::log::logs::{LOGS, Logs, SCHEDULED, priority_of};
 use crate::log::piece::Piece;
 use crate::log::segments::Segments;
@@ -116,6 +118,7 @@ pub(crate) struct Rare {
     pub purging: u64,
     /// Features, and moves in the background.
     pub featured: Option<Box<Featured>>,
+    pub handlers: Option<Box<Handlers>>,
     /// The size of the features and of `known_to_plane`, unless they have changed since.
     pub settings_bytes: Cell<Option<Bytes>>,
 }
@@ -452,8 +455,10 @@ impl Queue {
     }
 }
 
-/// Returns the shorter of two times to live in milliseconds. 0 means that there is none.
+/// Returns the shorter of two times to live in milliseconds, except for the job of a failure
+/// handler. 0 means that there is none.
 pub(crate) fn lifetime_ms(queue: u64, message: u64) -> Option<u64> {
+    let queue = if message == HANDLER_TTL_MS { 0 } else { queue };
     [queue, message].into_iter().filter(|ms| *ms > 0).min()
 }
 

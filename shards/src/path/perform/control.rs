@@ -89,6 +89,7 @@ impl Performer {
             Ask::Begin(job) => return Ok(to_json(&store.begin(queue, &job, now)?)),
             Ask::Postpone(job) => return Ok(to_json(&store.postpone(queue, &job, now)?)),
             Ask::Refuse(job) => return Ok(to_json(&store.refuse(queue, &job, now)?)),
+            Ask::Handlers(named) => return Ok(to_json(&store.name_handlers(queue, &named)?)),
             Ask::Summary {} => return Ok(to_json(&store.summary(queue, now)?)),
             Ask::Declare(declare) => return self.patch(user, &Patching::Declare(declare)),
             Ask::Alter(patch) => return self.patch(user, &Patching::Alter(queue, patch)),
@@ -159,7 +160,7 @@ impl Performer {
             }
         }
         match ask {
-            Ask::Begin(_) | Ask::Refuse(_) if !knows_pools => Err(OLD_HOSTS),
+            Ask::Begin(_) | Ask::Refuse(_) | Ask::Handlers(_) if !knows_pools => Err(OLD_HOSTS),
             Ask::Configure(_)
             | Ask::Jobs(_)
             | Ask::Wait(_)
@@ -186,6 +187,7 @@ impl Performer {
                 self.may_add_to(queue)
             }
             Ask::Retry(_) | Ask::RunSchedule(_) => self.may_add_to(queue),
+            Ask::Handlers(_) => self.check_disk(Shortage::Growth),
             Ask::Alter(_) | Ask::Configure(_) | Ask::Queue(OfQueue::Define(_)) => {
                 self.check_disk(Shortage::Changes)
             }

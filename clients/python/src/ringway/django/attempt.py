@@ -26,7 +26,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from ringway.core.annotations import Annotations
 from ringway.core.calls import arguments_of, parse_call, task_in, write_result
-from ringway.core.job import ATTEMPTS, TASK, TIMEOUT, CannotRun, Job, Postpone, Reject, Terms
+from ringway.core.job import ON_FAILURE, ATTEMPTS, TASK, TIMEOUT, CannotRun, Job, Postpone, Reject, Terms
 from ringway.django import HEADERS, declared
 from ringway.django.backend import RingwayBackend, as_django, errors_of
 from ringway.django.history import (
@@ -81,7 +81,8 @@ class Worker:
 
     def task_attempts(self) -> dict[str, int]:
         """The limits for jobs of schedules and other producers, as many as the pool can read."""
-        limits, size = dict[str, int](), 0
+        handlers = [f"on_failure\t{task}\t{it}" for task, it in self.task_handlers().items() if it]
+        limits, size = dict[str, int](), sum(len(json.dumps({it: 0})) for it in handlers)
         for task in declared.known():
             if isinstance(backend := task.get_backend(), RingwayBackend):
                 limit = {task.module_path: backend.attempts_of(task)}
@@ -90,6 +91,11 @@ class Worker:
                 if (size := size + len(json.dumps(limit))) <= LIMITS_BYTES_MAX:
                     limits |= limit
         return limits
+
+    def task_handlers(self) -> dict[str, str]:
+        """The failure handler of each task, or an empty name, for jobs that do not carry one."""
+        headers = {task.module_path: getattr(task.func, HEADERS, {}) for task in declared.known()}
+        return {path: its.get(ON_FAILURE, "") for path, its in headers.items()}
 
 
 def _timeout_ms(task: Any) -> int:

@@ -44,6 +44,7 @@ from ringway.pool.settler import Settler
 from ringway.pool.watches import Watches
 from ringway.waits import Future
 from ringway.worker.answers import result_bytes
+from ringway.worker.program import apps_behind, handlers_of
 
 
 class Target(NamedTuple):
@@ -85,6 +86,9 @@ class Pool:
         self._generation = 0
         self._announced: set[int] = set()
         """The partitions in which this subscription has begun a job."""
+        self._apps = apps_behind(handle, name)
+        self._named: dict[int, float] = {}
+        """When this subscription has last named the failure handlers in each partition."""
         self._has_one_attempt = False
         self._credit = 0
         self._alive = 0.0
@@ -175,6 +179,7 @@ class Pool:
                     self._detached_keys[run.key] = run
         self._generation += 1
         self._announced.clear()
+        self._named.clear()
         self._changed(True)
 
     def _lose_feed(self, feed: _Feed, error: Exception) -> None:
@@ -268,11 +273,23 @@ class Pool:
             return self._forget(run)
         if outcome := self._settler.take_kept(run.identity):
             return self._conclude(run, outcome)
+        if self._apps:
+            self._name_handlers(run.claim)
         if not run.record.blob:
             run.make_job(self._tell_progress, self._runner.terms_of, self._settings)
             if not self._needs_consent(run) and self._may_begin(run) and self._has_turn(run):
                 return self._start(run)
         self.channel.spawn(self._prepare(run))
+
+    def _name_handlers(self, claim: Claim) -> None:
+        """Precedes the first ``begin``. During a deploy, an old pool replaces the handlers, so a
+        busy pool repeats this."""
+        partition, now = partition_of_id(claim.lease), monotonic()
+        if now - self._named.get(partition, -inf) >= limits.HANDLERS_SECONDS:
+            self._named[partition], tasks = now, handlers_of(self._apps)
+            complain = partial(self.channel.complain, "cannot store its failure handlers")
+            failed = complain if any(tasks.values()) else None
+            self.channel.send(claim.name_handlers(tasks), REQUEST_SECONDS, failed=failed)
 
     async def _prepare(self, run: Run) -> None:
         """Waits until a job may begin, and otherwise returns it."""

@@ -54,15 +54,19 @@ class Claim:
 
     def begin(self, workers: int, attempts: int, **fields: bool) -> Request[str]:
         """Tells the server that the job begins or runs."""
-        return self._control("begin", workers=workers, attempts_max=attempts, **fields)
+        terms = {"workers": workers, "attempts_max": attempts}
+        return self._control("begin", index=self.index, **terms, **fields)
 
     def refuse(self) -> Request[str]:
         """Tells the server that this pool cannot run the job."""
-        return self._control("refuse")
+        return self._control("refuse", index=self.index)
 
-    def _control(self, name: str, **fields: int) -> Request[str]:
-        value = {"lease": self.lease, "index": self.index, **fields}
-        request = requests.control(self.queue, name, value)
+    def name_handlers(self, tasks: dict[str, str]) -> Request[bool]:
+        """Tells the server the failure handlers of the pool's tasks."""
+        return self._control("handlers", tasks=tasks)
+
+    def _control(self, name: str, **fields: object) -> Request[Any]:
+        request = requests.control(self.queue, name, {"lease": self.lease, **fields})
         request.partition = partition_of_id(self.lease)
         return request
 

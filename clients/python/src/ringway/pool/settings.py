@@ -26,6 +26,8 @@ REQUEST_SECONDS = 5
 """The timeout of a request that a drain has to wait for, and of the last outcomes of a drain."""
 STOP_SECONDS = 0.1
 """How often an idle pool looks at its ``stop`` event."""
+HANDLERS_SECONDS = 10
+"""How often a busy pool names the failure handlers of its tasks."""
 REPORT_SECONDS = 1
 SLICE_JOBS = 32
 """The jobs that begin in one iteration of the loop. Jobs that all begin together also end together,

@@ -32,6 +32,19 @@ def is_own(file: str) -> bool:
     )
 
 
+def apps_behind(handle: object, queue: str | None) -> list[Any]:
+    """The sets of tasks that the function of a pool runs, which may be a wrapper around them."""
+    if hasattr(type(handle), "task_attempts"):
+        return [handle]
+    return [it for it in getattr(sys.modules.get("ringway.tasks"), "apps", ()) if it.name == queue]
+
+
+def handlers_of(apps: list[Any]) -> dict[str, str]:
+    """The name of the failure handler of each task, which is empty if it has none."""
+    able = [app for app in apps if hasattr(app, "task_handlers")]
+    return {task: handler for app in able for task, handler in app.task_handlers().items()}
+
+
 class Program:
     """The program of ``module:function``."""
 
@@ -71,14 +84,18 @@ class Program:
         return handle
 
     def _limits(self, handle: Any) -> str:
-        apps = getattr(sys.modules.get("ringway.tasks"), "apps", ())
-        own = [it for it in apps if it.name == self.queue]
-        if hasattr(type(handle), "task_attempts"):
-            own = [handle]
+        own = apps_behind(handle, self.queue)
         limits = {name: it for app in own for name, it in app.task_attempts().items()}
-        if len(text := json.dumps(limits, separators=(",", ":"))) > LIMITS_BYTES_MAX:
+        if (size := len(json.dumps(limits, separators=(",", ":")))) > LIMITS_BYTES_MAX:
             raise SystemExit(f"{len(limits)} tasks have retries, which is too many for one pool")
-        return text
+        # An earlier pool ignores these entries. Tasks without a handler are left out first.
+        for task, handler in sorted(handlers_of(own).items(), key=lambda it: not it[1]):
+            entry = {f"on_failure\t{task}\t{handler}": 0}
+            if (size := size + len(json.dumps(entry))) <= LIMITS_BYTES_MAX:
+                limits |= entry
+            elif handler:
+                raise SystemExit("too many tasks have retries or failure handlers for one pool")
+        return json.dumps(limits, separators=(",", ":"))
 
     def files(self) -> list[str]:
         """The own files of all imported modules."""

@@ -1,40 +1,59 @@
-//! Makes the job that tells an application of a final failure, if the failed job names a task for
-//! that. The server does this, so it also happens when the worker has died.
+//! Makes the job that tells an application of a final failure, if the failed job or its pool
+//! names a task for that. The server does this, so it also happens when the worker has died.
 //!
 //! A message can die in the middle of a take or a put to its queue. So the new job is only noted
 //! then, and is stored at the end of the same turn. Both changes are in one entry of the log.
 
-use ringway_jobs::words::{FailedJob, FailureCall, to_json};
+use ringway_jobs::words::{FailedJob, FailureCall, TaskHandlers, to_json};
 use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
-use ringway_protocol::record::{ON_FAILURE, TASK, TENANT, check_label};
+use ringway_protocol::record::{TASK, TENANT, check_label};
 use ringway_protocol::request::Put;
-use ringway_protocol::{Attribute, Records, record};
+use ringway_protocol::{Attribute, LeaseId, QueueId, Records, Rejection, record};
 use ringway_workflows::words::fields;
 
 use crate::clock::Now;
+use crate::limits::HANDLER_TTL_MS;
 use crate::log::dead_letter::{QUEUE_HEADER, Reason};
 use crate::log::piece::Piece;
 use crate::state::control::label::Label;
 use crate::state::groups::GroupSlot;
+use crate::state::handlers::task_of;
+use crate::state::leases::Found;
 use crate::state::placements::Stored;
 use crate::store::Store;
 
 impl Store {
+    /// Stores the failure handlers of a pool's tasks. Returns false if the lease that shows the
+    /// pool's group has ended.
+    pub fn name_handlers(&mut self, id: QueueId, named: &TaskHandlers) -> Result<bool, Rejection> {
+        let (queue, slot) = (self.catalog.get_mut(id)?, id.slot() as u32);
+        let Found::Live(lease) = self.leases.find(slot, LeaseId(named.lease)) else {
+            return Ok(false);
+        };
+        if queue.answers(self.leases[lease].group.into())
+            && queue.set_task_handlers(queue.task_handlers_with(&named.tasks)?)
+        {
+            self.record_settings(slot);
+        }
+        Ok(true)
+    }
+
     /// Returns true if a message cannot die now, because the disk has no room for the job that
-    /// would follow. Its record must be in memory if it has headers.
+    /// would follow. Its record must be in memory if it may have a handler.
     pub(crate) fn lacks_room_for_failure(&mut self, slot: u32, one: &Piece) -> bool {
+        let queue = self.catalog.at(slot);
         let names_task =
-            |record| record::first(record).is_some_and(|it| it.0.header(ON_FAILURE).is_some());
-        self.catalog.at(slot).has_headers
+            |record| record::first(record).is_some_and(|it| queue.handler_of(&it.0).is_some());
+        queue.may_have_handlers()
             && self.segments.changes.lacks_last_room(slot)
             && names_task(self.segments[one.segment].record(one.offset))
     }
 
     /// Notes the job for a message that has failed for good in a group. Its record must be in
-    /// memory if it has headers.
+    /// memory if it may have a handler.
     pub(crate) fn note_failure(&mut self, holder: GroupSlot, one: &Piece, reason: Reason) {
         let queue = self.catalog.at(holder.slot);
-        if !queue.has_headers || !queue.answers(holder.group) {
+        if !queue.may_have_handlers() || !queue.answers(holder.group) {
             return;
         }
         let (name, has_room) =
@@ -44,7 +63,7 @@ impl Store {
         };
         // The letter of another queue has had its handler there.
         let is_own = failed.header(QUEUE_HEADER).is_none_or(|it| it == name.as_bytes());
-        let handler = failed.header(ON_FAILURE).filter(|it| is_own && check_label(it).is_ok());
+        let handler = queue.handler_of(&failed).filter(|it| is_own && check_label(it).is_ok());
         let Some(handler) = handler else { return };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let some_text = |bytes: &[u8]| (!bytes.is_empty()).then(|| text(bytes));
@@ -58,7 +77,7 @@ impl Store {
             args: [FailedJob {
                 queue: name.into(),
                 id: some_text(label.id),
-                task: some_text(label.task),
+                task: some_text(label.task).or_else(|| task_of(&failed)),
                 attempts: one.deliveries,
                 error: error.map_or_else(|| reason.error(one.deliveries), str::to_owned),
                 payload,
@@ -75,6 +94,7 @@ impl Store {
             Some(Attribute::Header { name: TASK, value: handler }),
             failed.tenant().map(|value| Attribute::Header { name: TENANT, value }),
             (priority > 0).then_some(Attribute::Priority(priority)),
+            (queue.options.ttl_ms > 0).then_some(Attribute::TimeToLiveMs(HANDLER_TTL_MS)),
         ];
         let (attributes, mut job) = (Vec::from_iter(attributes.into_iter().flatten()), Vec::new());
         record::write(&mut job, &attributes, json.as_bytes());

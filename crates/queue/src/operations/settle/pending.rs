@@ -59,7 +59,7 @@ impl Store {
         claimed: bool,
         now: Now,
     ) {
-        if self.catalog.at(holder.slot).has_headers && !self.segments.is_ready(&piece) {
+        if self.catalog.at(holder.slot).may_have_handlers() && !self.segments.is_ready(&piece) {
             return self.postpone_dead_letter(holder, piece, reason, claimed, now);
         }
         let mut run = None::<Piece>;

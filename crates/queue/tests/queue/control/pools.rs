@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use ringway_jobs::words::{Begin, Begun, FailedJob, FailureCall, Passed, Refuse, from_json};
+use ringway_jobs::words::{
+    Begin, Begun, FailedJob, FailureCall, Passed, Refuse, TaskHandlers, from_json,
+};
 use ringway_protocol::options::PoolKind;
 use ringway_protocol::record::{ON_FAILURE, SESSION, TASK};
 use ringway_protocol::request::{DEAD_LETTER, Subscribe};
-use ringway_protocol::{Attribute, GroupId, LeaseId, PriorityOrder, QueueOptions};
+use ringway_protocol::{Attribute, Code, GroupId, LeaseId, PriorityOrder, QueueOptions};
 use ringway_queue::origin::Origin;
 use ringway_queue::{Stored, Taken};
 
@@ -70,6 +72,20 @@ impl Shop {
     fn begin(&mut self, job: &Held) {
         let begin = Begin { lease: job.lease.0, index: job.index, workers: 8, ..Begin::default() };
         assert_eq!(self.stage.store.begin(self.queue, &begin, self.stage.now), Ok(Begun::Noted));
+    }
+
+    fn name_handlers(&mut self, lease: LeaseId, tasks: &[(&str, &str)]) -> Result<bool, Code> {
+        let tasks = tasks.iter().map(|(task, it)| (task.to_string(), it.to_string())).collect();
+        let named = TaskHandlers { lease: lease.0, tasks };
+        self.stage.store.name_handlers(self.queue, &named).map_err(|why| why.code)
+    }
+
+    /// Lets a job of a task fail for good, and returns true if a handler follows.
+    fn is_handled(&mut self, task: &str) -> bool {
+        self.put("{}", &[header(TASK, task)], 1).unwrap();
+        let (lease, _) = self.take(1);
+        self.nack(lease, DEAD_LETTER);
+        self.stage.store.put_failure_jobs(self.stage.now) && !self.take(1).1.is_empty()
     }
 
     /// Ends the turn, and takes the only job.
@@ -290,6 +306,64 @@ fn each_final_failure_is_followed_by_one_job_even_in_a_full_queue() {
     shop.put(&"\n".repeat(60_000), &job, 1).unwrap();
     reject(&mut shop);
     assert_eq!(shop.failure().0.payload, None, "it would not fit");
+}
+
+#[test]
+fn the_handler_of_a_task_outlasts_its_pool_and_the_server() {
+    for from_checkpoint in [false, true] {
+        let options = QueueOptions { deliveries_max: 1, ..QueueOptions::default() };
+        let mut shop = Shop::with("", options);
+        shop.put(r#"{"task":"mail"}"#, &[], 1).unwrap();
+        let (lease, _) = shop.take(1);
+        assert_eq!(shop.name_handlers(lease, &[("mail", "alarm")]), Ok(true));
+        shop.restart(from_checkpoint);
+        shop.stage.advance(60_000);
+        assert_eq!(shop.name_handlers(lease, &[("mail", "")]), Ok(false));
+        assert_eq!(shop.failure().0.task.as_deref(), Some("mail"));
+    }
+}
+
+#[test]
+fn pools_replace_the_handlers_of_their_own_tasks_within_a_limit() {
+    let mut shop = Shop::new("");
+    shop.put("held", &[], 1).unwrap();
+    let (lease, _) = shop.take(1);
+    shop.name_handlers(lease, &[("a", "alarm"), ("b", "alarm"), ("alarm", "alarm")]).unwrap();
+    shop.name_handlers(lease, &[("b", ""), ("c", "alarm")]).unwrap();
+    assert_eq!(["a", "b", "c", "alarm"].map(|it| shop.is_handled(it)), [true, false, true, false]);
+    let names = Vec::from_iter((0..200).map(|number| format!("{number:0200}")));
+    let tasks = Vec::from_iter(names.iter().map(|name| (&**name, "alarm")));
+    assert_eq!(shop.name_handlers(lease, &tasks), Err(Code::TooLarge));
+    assert_eq!(shop.name_handlers(lease, &[("a", "\n")]), Err(Code::InvalidOption));
+    tasks.chunks(100).for_each(|half| assert_eq!(shop.name_handlers(lease, half), Ok(true)));
+    assert_eq!([0, 199].map(|it| shop.is_handled(&names[it])), [false, true]);
+}
+
+#[test]
+fn the_jobs_of_handlers_outlive_the_ttl_of_their_queue_and_others_expire_behind_them() {
+    for trait_of_job in [header("a", "b"), tenant("t"), Attribute::Key(b"k")] {
+        let options =
+            QueueOptions { ttl_ms: 1_000, dead_letter_expired: true, ..QueueOptions::default() };
+        let mut shop = Shop::with("", options);
+        let pass = |shop: &mut Shop| {
+            for _ in 0..300 {
+                shop.stage.advance(10);
+                shop.stage.store.put_failure_jobs(shop.stage.now);
+            }
+        };
+        for round in 0..4 {
+            shop.put("job", &[trait_of_job, header(ON_FAILURE, "alarm")], 400).unwrap();
+            pass(&mut shop);
+            if round < 2 {
+                shop.restart(round == 1);
+            }
+        }
+        let (lease, _) = shop.take(1);
+        shop.nack(lease, 2_000);
+        pass(&mut shop);
+        let payloads = String::from_iter((0..20).map(|_| shop.take(100).1));
+        assert_eq!(payloads.matches("alarm").count(), 1_600, "{trait_of_job:?}");
+    }
 }
 
 proptest! {
