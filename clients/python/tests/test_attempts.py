@@ -409,3 +409,16 @@ def test_a_change_of_leader_costs_waiting_jobs_no_attempt(tmp_path: Path) -> Non
             (pool.folder / "finish").touch()
             assert [pool.queue.job(id).result(PATIENCE) for id in "123"] == [b"fine"] * 3
             assert sorted(pool.read("begun").split()) == ["1", "2", "3"]
+
+
+def test_a_pool_fails_if_it_ends_with_an_unstored_outcome(
+    pool: Pool, client: ringway.Client
+) -> None:
+    answers = client.declare(f"{pool.queue.name}-answers")
+    answers.pause("puts")
+    pool.start(HOLDS, "--drain=10ms")
+    pool.queue.put("short", headers={"ringway-reply-to": answers.name})
+    pool.wait(lambda: "the outcome of job" in pool.log())
+    pool.stop()
+    assert pool.process and pool.process.returncode == 1
+    assert "has not confirmed the outcome of 1 job" in pool.log()

@@ -307,14 +307,24 @@ async fn work(arguments: WorkArguments) -> Outcome {
     sources.spawn(old_queues::empty(source));
     supervise(&mut pool, &mut happened, &mut signals, (&client, &name)).await;
     pool.leave();
-    if let count @ 1.. = pool.settler.unconfirmed() {
+    let unsent = pool.settler.unsent();
+    // The leases of the remaining ones have ended, perhaps long ago, so other pools have the jobs.
+    if let count @ 1.. = pool.settler.unconfirmed() - unsent {
         let jobs = several(count as u64, "job");
         log::warn!("the server has not confirmed the outcome of {jobs}, which may run again");
     }
     let refusal = pool.refusal.take();
     drop((sources, pool));
     tokio::task::yield_now().await;
-    refusal.map_or(client.close().await, Err).map_err(failure)
+    refusal.map_or(client.close().await, Err).map_err(failure)?;
+    if unsent > 0 {
+        let jobs = several(unsent as u64, "job");
+        return Err(Failure::failed(
+            format!("the server has not confirmed the outcome of {jobs}, which may run again"),
+            "check the server, or give the pool a longer --drain",
+        ));
+    }
+    Ok(())
 }
 
 /// Finds a queue. With `creates`, it creates a missing one if the user may do that.
