@@ -14,6 +14,7 @@ from enum import Enum
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
 
 import freezegun
 import pydantic
@@ -157,6 +158,26 @@ def test_models_of_pydantic() -> None:
             same.put(Login(password=pydantic.SecretStr("x")))
     with pytest.raises(ringway.Reject, match="wrong arguments for the task task: value"):
         received("Customer", '{"since": "never"}')
+
+
+class Meeting(pydantic.BaseModel, frozen=True, strict=True):
+    start: datetime = pydantic.Field(alias="from")
+    note: str = ""
+    others: dict[datetime, tuple[Meeting, ...]] = {}
+
+
+def test_the_times_in_a_model_keep_their_zones() -> None:
+    twice = datetime(2026, 10, 25, 2, 30, 0, 5000, ZoneInfo("Europe/Berlin"), fold=1)
+    starts = twice.replace(tzinfo=ZoneInfo("Europe/Paris")), twice.astimezone(ZoneInfo("UTC"))
+    others = {twice: tuple(Meeting.model_validate({"from": it}) for it in starts)}
+    note = "2026-03-01T08:00:00+01:00[Europe/Rome]"
+    meeting = Meeting.model_validate({"from": twice, "note": note, "others": others})
+    payload = ringway.Tasks("shop").task(name="f")(lambda _: None).payload(meeting)
+    assert repr(read_call(payload.encode())[1]) == repr([meeting])
+    of_step = json.dumps(json.loads(payload)["args"][0])
+    assert repr(received("Meeting", of_step)) == repr(meeting)
+    with pytest.raises(ringway.Reject, match="wrong arguments"):
+        received("Meeting", of_step.replace("Paris", "Nowhere"))
 
 
 def test_dates_of_a_frozen_clock() -> None:

@@ -11,6 +11,8 @@ from functools import reduce
 from operator import getitem
 from typing import Any
 
+from ringway.core import zones
+
 Path = tuple[Any, ...]
 """The keys and indexes that lead to a value."""
 
@@ -28,10 +30,12 @@ def write(model: Any) -> tuple[Any, list[Path]]:
     Raises ValueError if reading would give other values.
     """
     for by_alias in (True, False):
-        form = json.loads(model.model_dump_json(by_alias=by_alias, round_trip=True))
-        with suppress(ValueError):
-            if _fields(read(type(model), form)) == _fields(model):
-                return form, _defaults(model, form, by_alias)
+        plain = json.loads(model.model_dump_json(by_alias=by_alias, round_trip=True))
+        # A validator that parses a time itself may not accept the name of a zone.
+        for form in zones.named(plain, model), plain:
+            with suppress(ValueError):
+                if _fields(read(type(model), form)) == _fields(model):
+                    return form, _defaults(model, form, by_alias)
     raise ValueError(
         f"this {type(model).__name__} differs from the one that pydantic makes of its JSON, for"
         " example in a secret, an excluded field or a field without a type"
@@ -40,13 +44,13 @@ def write(model: Any) -> tuple[Any, list[Path]]:
 
 def read(kind: Any, form: Any) -> Any:
     """Validates the JSON form of a model. Raises ValueError if it does not fit."""
-    return kind.model_validate_json(json.dumps(form))
+    return zones.read(form, lambda it: kind.model_validate_json(json.dumps(it)))
 
 
 def _defaults(model: Any, form: Any, by_alias: bool) -> list[Path]:
     """The unset fields that reading can leave out. A factory would give its field a new value."""
     given = model.model_dump_json(by_alias=by_alias, round_trip=True, exclude_unset=True)
-    unset = list(_missing(form, json.loads(given), ()))
+    unset = list(_missing(form, zones.named(json.loads(given), model), ()))
     for paths in [it for it, _ in unset], [it for it, value in unset if value is None]:
         sparse: Any = deepcopy(form) if paths else None
         for *way, last in paths:
