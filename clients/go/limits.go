@@ -37,6 +37,9 @@ const (
 	// The pause after a failure that will not pass soon, such as a refused token.
 	failurePause = 10 * time.Second
 
+	// How long the peer's kernel may leave data on a shortcut unacknowledged. Unlike the reply to a
+	// ping, that acknowledgement does not wait for a slow disk.
+	shortcutSilence = 10 * time.Second
 	// How long the connection to a shard may take. The pause after a failure doubles.
 	shardTimeout = 2 * time.Second
 	linkPauseMin = time.Second

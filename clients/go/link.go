@@ -113,6 +113,7 @@ func (c *Client) adoptLink(v *view, link *link, conn *conn) {
 	if !c.adoptLocked(conn, v) {
 		return
 	}
+	conn.limitSilence()
 	link.conn.Store(conn)
 	link.isDirect.Store(isDirect)
 	if before != nil && before != v.entry {

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
@@ -99,8 +100,31 @@ fn queues_are_restored_on_a_server_that_was_started_earlier() {
     standby.client().open("jobs").expect("it is there");
 }
 
+#[test]
+fn a_request_leaves_a_shortcut_that_loses_its_packets() {
+    let (server, (tell, accepted)) = (Server::start(&["--shards=2", "--spin=0s"]), mpsc::channel());
+    let proxy = watched_proxy_to(&server.address, &server.address, move |it| _ = tell.send(it));
+    let (heartbeat, reply_timeout) = (Duration::from_secs(600), Duration::from_secs(60));
+    let options = Options { heartbeat, reply_timeout, ..Options::default() };
+    let client = Client::connect(&proxy, &options).expect("it greets");
+    becomes_direct(&client);
+    let shortcut = accepted.try_iter().nth(1).expect("a second connection");
+    let drop_all = socket2::SockFilter::new(6, 0, 0, 0);
+    socket2::SockRef::from(&shortcut).attach_filter(&[drop_all]).expect("a filter");
+    becomes_direct(&client);
+}
+
 /// Returns an address that leads to the first server while that listens, and then to the standby.
 fn proxy_to(first: &str, standby: &str) -> String {
+    watched_proxy_to(first, standby, drop)
+}
+
+/// Like [`proxy_to`], and passes each connection of a client to `accepted`.
+fn watched_proxy_to(
+    first: &str,
+    standby: &str,
+    accepted: impl Fn(TcpStream) + Send + 'static,
+) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound").to_string();
     let (first, standby) = (first.to_owned(), standby.to_owned());
@@ -114,6 +138,7 @@ fn proxy_to(first: &str, standby: &str) -> String {
     thread::spawn(move || {
         for near in listener.incoming().flatten() {
             if let Ok(far) = TcpStream::connect(&first).or_else(|_| TcpStream::connect(&standby)) {
+                accepted(near.try_clone().expect("a descriptor"));
                 carry(&near, &far);
                 carry(&far, &near);
             }

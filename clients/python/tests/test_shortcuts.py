@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import os
 import signal
 import socket
+import struct
 import subprocess
 import time
 from collections.abc import Iterator
@@ -428,3 +430,23 @@ def test_the_identity_of_a_server(one_port: str) -> None:
     ours, theirs = (single.cluster._replace(id=id) for id in (1, 2))
     assert replace(restarted, cluster=ours).is_of_server(replace(single, cluster=ours))
     assert not replace(single, cluster=theirs).is_of_server(replace(single, cluster=ours))
+
+
+def test_a_request_leaves_a_shortcut_that_loses_its_packets(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shortcut, "SILENCE_MS", 2000)
+    with (
+        serving(tmp_path, "--spin=0s", shards=2) as address,
+        ringway.connect(address, heartbeat=600) as client,
+    ):
+        client.ping()
+        queue = client.declare(name_elsewhere(client, "jobs"))
+        until(lambda: queue.stat() and is_direct(client, queue.name))
+        [way] = client.carrier.engine._router._shortcuts.values()
+        assert way._connection and way._connection.transport
+        so_attach_filter, drop_all = 26, ctypes.create_string_buffer(struct.pack("H6x", 6))
+        way._connection.transport.get_extra_info("socket").setsockopt(
+            socket.SOL_SOCKET, so_attach_filter, struct.pack("HP", 1, ctypes.addressof(drop_all))
+        )
+        assert queue.stat()["ready"] == 0

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable
+from contextlib import suppress
 
 from ringway.core.link import Abilities
 from ringway.core.replies import Greeting
@@ -18,6 +20,9 @@ NAMED_SECONDS = 0.1
 A subscription stays on the connection on which it begins. No other request waits."""
 RETRY_SECONDS, RETRY_SECONDS_MAX = 1, 30
 """The pause after a failed attempt, and the limit of its doubling."""
+SILENCE_MS = 10_000
+"""How long the peer's kernel may leave data unacknowledged. Unlike the reply to a ping, that
+acknowledgement does not wait for a slow disk."""
 
 
 class Shortcut(Endpoint):
@@ -79,6 +84,7 @@ class Shortcut(Endpoint):
             timer.cancel()
         self.is_awaited, has_worked = False, False
         if self._connection:
+            self._limit_silence()
             self.is_ready, began = True, self._loop.time()
             self._changed()
             error = await self._until_it_ends(self._connection)
@@ -101,6 +107,13 @@ class Shortcut(Endpoint):
                 return
             self.link.lost(error, self._loop.time())
             self._end_wait()
+
+    def _limit_silence(self) -> None:
+        """Only Linux has the option. Elsewhere the heartbeat ends a silent connection."""
+        if self._connection and (transport := self._connection.transport):
+            with suppress(AttributeError, OSError):
+                connected = transport.get_extra_info("socket")
+                connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS)
 
     def _end_wait(self) -> None:
         if self.is_awaited:

@@ -20,6 +20,10 @@ use crate::wire::server::{Server, Way};
 
 /// How long a connection may be silent before the kernel probes it.
 const KEEPALIVE: Duration = Duration::from_secs(15);
+/// How long the peer's kernel may leave data on a shortcut unacknowledged. Unlike the reply to a
+/// ping, that acknowledgement does not wait for a slow disk.
+#[cfg(target_os = "linux")]
+const SHORTCUT_SILENCE: Duration = Duration::from_secs(10);
 const NO_ADDRESS: &str = "the name has no address";
 
 /// A new connection.
@@ -57,6 +61,17 @@ pub(crate) fn greeted_on(way: &Way, options: &Options) -> Result<Greeted, Error>
         }
     }
     outcome
+}
+
+/// Like [`greeted_on`], for a connection whose requests have another way if it falls silent.
+pub(crate) fn shortcut_on(way: &Way, options: &Options) -> Result<Greeted, Error> {
+    let greeted = greeted_on(way, options)?;
+    // If the kernel lacks the option, the heartbeat still ends the connection.
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(&greeted.stream.socket)
+        .set_tcp_user_timeout(Some(SHORTCUT_SILENCE))
+        .ok();
+    Ok(greeted)
 }
 
 /// Connects to any shard at one address.

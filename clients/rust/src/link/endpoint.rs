@@ -16,7 +16,7 @@ use ringway_protocol::Code;
 
 use super::state::ClientState;
 use super::{Link, election};
-use crate::blocking::socket::greeted_on;
+use crate::blocking::socket::shortcut_on;
 use crate::error::{Error, Loss};
 use crate::observer::{Step, note};
 use crate::options::Options;
@@ -108,7 +108,7 @@ impl<L: Link> Endpoint<L> {
         let (address, way) = (self.address.clone(), self.way.clone());
         let (options, known) = (Arc::clone(&self.options), self.state.hosts.known().clone());
         let greet = move || match way {
-            Some(way) => greeted_on(&way, &options),
+            Some(way) => shortcut_on(&way, &options),
             None => election::connect(&address, &options, &known),
         };
         let link = L::connect(greet, &self.options, &self.state).await?;
