@@ -3,14 +3,15 @@
 //! real sockets.
 //!
 //! [`peer`] is one connection with its requests; [`worker`] puts, takes and settles messages;
-//! [`workflows`], [`jobs`], [`fifo`], [`relay`] and [`uploads`] are each a [`script`]; [`vandal`]
-//! violates the protocol; [`glutton`] requests much and does not read; [`sweeper`] empties every
-//! queue at the end. The checker records all their requests and replies.
+//! [`workflows`], [`jobs`], [`fifo`], [`pools`], [`relay`] and [`uploads`] are each a [`script`];
+//! [`vandal`] violates the protocol; [`glutton`] requests much and does not read; [`sweeper`]
+//! empties every queue at the end. The checker records all their requests and replies.
 
 pub mod fifo;
 pub mod glutton;
 pub mod jobs;
 pub mod peer;
+pub mod pools;
 pub mod queues;
 pub mod relay;
 pub mod script;

@@ -61,5 +61,6 @@ impl Checker {
     fn is_subscribed(&self, asked: &super::state::Outstanding) -> bool {
         let subscribes = matches!(asked.ask, super::Ask::Subscribe(_));
         subscribes && self.subscriptions[asked.place].name.is_some()
+            || matches!(asked.ask, super::Ask::UnjudgedPushes)
     }
 }

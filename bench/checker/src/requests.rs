@@ -71,11 +71,15 @@ impl Checker {
     pub(super) fn answered(&mut self, moment: Moment, answer: Answer) {
         let Moment { at_ns, connection, name } = moment;
         let from = self.connections.entry(connection).or_default();
-        let Some(outstanding) = from.outstanding.remove(&name) else {
+        let Some(mut outstanding) = from.outstanding.remove(&name) else {
             let sentence = format!("connection {connection}: a reply to {name:?}, never asked");
             return self.violation(Verdict::Reply, sentence);
         };
-        let stays = matches!(outstanding.ask, Ask::Subscribe(_)) && answer != Answer::Refused;
+        if matches!((&outstanding.ask, &answer), (Ask::Unjudged, Answer::Subscribed(_))) {
+            outstanding.ask = Ask::UnjudgedPushes;
+        }
+        let stays = matches!(outstanding.ask, Ask::Subscribe(_) | Ask::UnjudgedPushes)
+            && answer != Answer::Refused;
         let took = matches!(&answer, Answer::Delivered(taken) if !taken.messages.is_empty());
         self.meant(connection, &outstanding, at_ns, answer);
         if let Ask::Take { queue, .. } = outstanding.ask
@@ -200,7 +204,7 @@ impl Checker {
                 Answer::Other,
             )
             | (Ask::Remove { .. }, Answer::Removed { .. })
-            | (Ask::Unjudged, _) => {}
+            | (Ask::Unjudged | Ask::UnjudgedPushes, _) => {}
             (ask, answer) => {
                 let sentence = format!("connection {connection}: {answer:?} in reply to {ask:?}");
                 self.violation(Verdict::Reply, sentence);

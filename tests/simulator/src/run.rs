@@ -18,6 +18,7 @@ use ringway_checker::chance::Chance;
 use ringway_checker::clients::ClientSide;
 use ringway_checker::clients::fifo::Fifo;
 use ringway_checker::clients::jobs::Jobs;
+use ringway_checker::clients::pools::Pool;
 use ringway_checker::clients::queues::{self, QueuePlan, Scene};
 use ringway_checker::clients::relay::Relay;
 use ringway_checker::clients::uploads::Uploads;
@@ -299,6 +300,9 @@ fn add_clients(
     swarm.into_iter().for_each(|swarm| scheduler.keep_to(swarm.habits));
     if swarm.is_some_and(|it| it.has_uploads) {
         scheduler.run_script(Box::<Uploads>::default(), chance.fork());
+    }
+    if swarm.is_some_and(|it| it.has_pools) {
+        Pool::all().into_iter().for_each(|it| scheduler.run_script(Box::new(it), chance.fork()));
     }
     let has_workflows = options.workflows || swarm.is_some_and(|it| it.has_workflows);
     if has_workflows {

@@ -44,6 +44,8 @@ pub(crate) struct Swarm {
     pub habits: Habits,
     pub has_uploads: bool,
     pub has_workflows: bool,
+    /// Whether pools refuse jobs and freeze.
+    pub has_pools: bool,
     has_users: bool,
     /// The cache of the data directory, if there is one.
     cache_bytes: Option<u64>,
@@ -69,6 +71,7 @@ impl Swarm {
         if chance.once_in(3) {
             swarm.sizes.push((Size::Slice, chance.pick(&[1, 5_000, 50_000])));
         }
+        swarm.has_pools = chance.once_in(8);
         swarm
     }
 
@@ -88,6 +91,7 @@ impl Swarm {
             habits: Habits::draw(chance),
             has_uploads: chance.once_in(5),
             has_workflows: chance.once_in(10),
+            has_pools: false,
             has_users: chance.once_in(3),
             cache_bytes: chance.pick(&[
                 None,
@@ -174,7 +178,7 @@ impl Swarm {
         (self.habits.strays, self.habits.withdraws) = (Rate::NEVER, false);
         // Other paths move the ends of series, so neither run has any where these ends matter.
         let without = Vec::from_iter(Some(FastPath::TakeSeries).filter(|it| self.may_differ(*it)));
-        Self { without, has_workflows: false, is_in_step: true, ..self }
+        Self { without, has_workflows: false, has_pools: false, is_in_step: true, ..self }
     }
 
     /// Returns true if results may differ once payloads are read: a take of several messages may

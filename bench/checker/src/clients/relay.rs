@@ -110,7 +110,7 @@ impl Relay {
     }
 }
 
-fn has_messages(figures: &Figures<'_>) -> bool {
+pub(super) fn has_messages(figures: &Figures<'_>) -> bool {
     let is_held = |name: &str| ["ready", "leased", "delayed"].contains(&name);
     let mut cells = figures.rows().flat_map(|row| QUEUE_COLUMNS.into_iter().zip(row));
     cells.any(|(name, count)| is_held(name) && count > 0)

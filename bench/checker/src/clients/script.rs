@@ -54,6 +54,16 @@ impl Turn<'_, '_> {
         self.ask(Request::Put(Put::new(queue, Records::parse(&bytes, 1).expect("one record"))));
     }
 
+    /// Returns true if the current connection has a subscription.
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.peer.is_subscribed()
+    }
+
+    /// Allows the server to close the current connection.
+    pub(super) fn excuse(&mut self) {
+        self.outside.network.excuse(self.peer.connection);
+    }
+
     /// Delays the next request.
     pub fn rest(&mut self) {
         *self.rests_until_ns = self.outside.network.now_ns() + self.chance.between(0, REST_NS);
@@ -120,7 +130,7 @@ impl Scripted {
                 reply if !script.is_done() => script.learn(reply, &mut turn),
                 Reply::Opened { queue } => turn.ask(Request::Delete { queue }),
                 Reply::Removed(_) | Reply::Refused { code: Code::NoSuchQueue, .. } => {
-                    *queues = &queues[1..]
+                    *queues = queues.get(1..).unwrap_or_default()
                 }
                 _ => {}
             }

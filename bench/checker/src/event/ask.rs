@@ -150,4 +150,6 @@ pub enum Ask {
     Other,
     /// A request whose client judges the reply itself.
     Unjudged,
+    /// Such a request, after its reply has shown that it is a subscription.
+    UnjudgedPushes,
 }

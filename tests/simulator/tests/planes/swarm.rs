@@ -13,10 +13,14 @@ const COMPARED_SEEDS: u64 = 40;
 fn each_fast_path_works_in_each_state() {
     WEIGH.get_or_init(|| |call| allocation_counter::measure(call).bytes_current.unsigned_abs());
     let options = Options { swarm: true, ..Options::default() };
-    let run = |seed| run(seed, options).unwrap_or_else(|failure| panic!("{failure}")).reached;
+    let run = |seed| run(seed, options).unwrap_or_else(|failure| panic!("{failure}"));
     let mut reached = Reached::default();
-    (0..SEEDS).for_each(|seed| reached.add(&run(seed)));
-    let gaps = reach::complete_on_one_host(&mut reached, SEEDS, run);
+    let reports = Vec::from_iter((0..SEEDS).map(run));
+    reports.iter().for_each(|report| reached.add(&report.reached));
+    for event in ["jobs that a pool refused", "jobs that left a frozen pool"] {
+        assert!(reports.iter().any(|report| report.tally.contains_key(event)), "no {event}");
+    }
+    let gaps = reach::complete_on_one_host(&mut reached, SEEDS, |seed| run(seed).reached);
     assert!(gaps.is_empty(), "{gaps:#?}\n{}", reach::table(&reached));
 }
 
