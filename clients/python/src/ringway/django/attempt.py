@@ -26,7 +26,17 @@ from django.utils.module_loading import autodiscover_modules
 
 from ringway.core.annotations import Annotations
 from ringway.core.calls import arguments_of, parse_call, task_in, write_result
-from ringway.core.job import ON_FAILURE, ATTEMPTS, TASK, TIMEOUT, CannotRun, Job, Postpone, Reject, Terms
+from ringway.core.job import (
+    ATTEMPTS,
+    ON_FAILURE,
+    TASK,
+    TIMEOUT,
+    CannotRun,
+    Job,
+    Postpone,
+    Reject,
+    Terms,
+)
 from ringway.django import HEADERS, declared
 from ringway.django.backend import RingwayBackend, as_django, errors_of
 from ringway.django.history import (
