@@ -117,7 +117,7 @@ func (c *Client) Open(ctx context.Context, name string) (*Queue, error) {
 
 // Declare creates a queue, or finds it. If an existing queue has another value for one of the given
 // options, the error is [ErrConflict], unless [QueueUpdate] changes it. The options of job control,
-// such as [QueueRate], are always changed.
+// such as [QueueRate], are changed unless the queue has the setting "strict_declare".
 func (c *Client) Declare(ctx context.Context, name string, options ...QueueOption) (*Queue, error) {
 	values, err := optionValues(options)
 	if err != nil {

@@ -745,10 +745,13 @@ pub struct QueueDefinition {
     #[prost(string, optional, tag = "26")]
     pub dead_letters: ::core::option::Option<::prost::alloc::string::String>,
     /// Let a take get several messages of one key, which its consumer processes in order.
-    ///
-    /// end of generated
     #[prost(bool, optional, tag = "27")]
     pub key_batches: ::core::option::Option<bool>,
+    /// Let only a declaration with update change the options of job control, such as the rate.
+    ///
+    /// end of generated
+    #[prost(bool, optional, tag = "28")]
+    pub strict_declare: ::core::option::Option<bool>,
 }
 /// Which options of a queue change.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -271,6 +271,15 @@ def test_an_update_is_repeated_if_an_older_release_is_first(server: Server) -> N
         assert [(it.lease, it.ttl) for it in options] == [(5, 60), (9, 60)]
 
 
+def test_a_restored_queue_still_has_strict_declarations(server: Server) -> None:
+    with ringway.connect(server.address) as client:
+        queue = client.declare("jobs", rate="1/s", strict_declare=True)
+        server.restart()
+        queue.describe()
+        with pytest.raises(ringway.Conflict, match="rate 1/s instead of 2/s"):
+            client.declare("jobs", rate="2/s")
+
+
 def test_threads_share_a_subscription_over_a_restart(server: Server) -> None:
     """One thread subscribes again after the restart, and all threads continue."""
     with ringway.connect(server.address) as client:

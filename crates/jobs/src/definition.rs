@@ -48,7 +48,7 @@ pub struct Definition {
 }
 
 /// The options that are off by default. A spread queue has none of them. A declaration sets them
-/// also for a queue that exists.
+/// also for a queue that exists, unless that has `strict_declare`.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -61,6 +61,7 @@ pub struct Features {
     pub track_ms: u64,
     pub dead_letters: Option<String>,
     pub key_batches: bool,
+    pub strict_declare: bool,
     /// Whether consumers let leases end in order to retry, as those of SQS do.
     pub retries_by_timeout: bool,
     /// The attributes and tags of SQS that the queue only stores.
@@ -188,6 +189,8 @@ pub const OPTIONS: &[QueueOption] = options! {
         "Move dead letters on from NAME.dead to this queue";
     features.key_batches, "key-batches", Switch,
         "Let a take get several messages of one key, which its consumer processes in order";
+    features.strict_declare, "strict-declare", Switch,
+        "Let only a declaration with update change the options of job control, such as the rate";
 };
 
 impl QueueOption {

@@ -26,7 +26,7 @@ The levels written and durable need such a directory.
 
 A new queue has the server's default for each option that is not given. If the queue exists, only \
 the given options are compared. Another value is an error, unless --update changes it. The flags \
-of job control are an exception: they always change an existing queue.";
+of job control are an exception: they change an existing queue, unless it has --strict-declare.";
 
 const ALTER_EXAMPLES: &str = "\
 Examples:

@@ -210,6 +210,21 @@ fn an_update_is_repeated_if_an_older_release_restores_the_queue_first() {
 }
 
 #[test]
+fn a_restored_queue_still_has_strict_declarations() {
+    let flags = ["--shards=1", "--listen", &crate::command::free_address()];
+    let rate = |rate| QueuePatch::new().with("rate", rate);
+    let server = Server::start(&flags);
+    let client = server.client();
+    let (queue, _) =
+        client.declare_with("jobs", &rate("1/s").with("strict_declare", true)).unwrap();
+    drop(server);
+    let _server = Server::start(&flags);
+    client.describe(queue).expect("restored");
+    let error = client.declare_with("jobs", &rate("2/s")).unwrap_err().to_string();
+    assert!(error.contains("rate 1/s instead of 2/s"), "{error}");
+}
+
+#[test]
 fn a_released_client_repeats_the_declaration_of_a_new_one() {
     let server = Server::start(&["--shards=1", "--queue-lease=77s"]);
     for name in ["jobs", "jobs.fifo"] {

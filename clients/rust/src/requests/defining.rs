@@ -121,6 +121,8 @@ impl<L: Link> Hub<L> {
         }
         if !given.only(QueueOption::is_feature).is_empty() {
             self.directory.configured(QueueId(queue), &all.features.controls());
+            let is_on = |it: &QueueOption| it.is_feature() && it.of(&all) != it.default_value();
+            self.directory.featured(QueueId(queue), known.only(|it| is_on(it) && !it.is_control()));
         }
         Ok(())
     }

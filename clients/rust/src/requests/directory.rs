@@ -49,6 +49,8 @@ pub(super) struct Remembered {
     pub patterns: Vec<String>,
     /// The controls, if this client has changed them.
     pub controls: Option<Box<Controls>>,
+    /// The features that are on, and that [`Controls`] lacks.
+    pub features: Patch,
 }
 
 /// A consumer group. After a restart the server may assign the groups' numbers in another order.
@@ -148,8 +150,18 @@ impl Directory {
             known.forget(place);
         }
         let (name, ids) = (name.to_owned(), vec![id]);
-        let (updated, groups, patterns, controls) = Default::default();
-        known.add(Remembered { name, ids, learned, declared, updated, groups, patterns, controls });
+        let (updated, groups, patterns, controls, features) = Default::default();
+        known.add(Remembered {
+            name,
+            ids,
+            learned,
+            declared,
+            updated,
+            groups,
+            patterns,
+            controls,
+            features,
+        });
     }
 
     /// Changes the entry of a queue, if there is one.
@@ -206,6 +218,11 @@ impl Directory {
     /// Stores the controls of a queue.
     pub fn configured(&self, queue: QueueId, controls: &Controls) {
         self.change(queue, |known| known.controls = Some(Box::new(controls.clone())));
+    }
+
+    /// Stores the features of a queue that its controls lack.
+    pub fn featured(&self, queue: QueueId, features: Patch) {
+        self.change(queue, |known| known.features = features);
     }
 
     /// Stores a new name of a queue, and its id, which may have changed.

@@ -11,7 +11,7 @@
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use ringway_jobs::definition::Definition;
+use ringway_jobs::definition::{Definition, Patch};
 use ringway_jobs::words::{Ask, Controls, Defined};
 use ringway_protocol::reply::SHARD_COLUMNS;
 use ringway_protocol::request::{Binding, ChangeGroup, GroupOperation, Start};
@@ -153,8 +153,18 @@ impl<L: Link> Hub<L> {
             return Ok(());
         };
         let all = Definition::plain(options).values();
-        let alter = Ask::Alter(all.only(|option| known.updated.get(option.name).is_some()));
-        match self.send_control::<Defined>(deadline, queue, &alter).await {
+        let updated = all.only(|option| known.updated.get(option.name).is_some());
+        self.alter_if_possible(queue, updated, deadline).await
+    }
+
+    /// Changes options, unless the user may not or the server does not know them.
+    async fn alter_if_possible(
+        &self,
+        queue: QueueId,
+        options: Patch,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        match self.send_control::<Defined>(deadline, queue, &Ask::Alter(options)).await {
             Err(Error::Refused {
                 code: Code::Forbidden | Code::InvalidOption | Code::Unsupported,
                 ..
@@ -201,6 +211,9 @@ impl<L: Link> Hub<L> {
         let before = known.id();
         if let Some(controls) = known.controls {
             self.restore_controls(id, *controls, deadline).await?;
+        }
+        if !known.features.is_empty() {
+            self.alter_if_possible(id, known.features, deadline).await?;
         }
         let groups = self.restore_groups(id, known.groups, deadline).await?;
         for pattern in &known.patterns {

@@ -46,8 +46,11 @@ impl Store {
         let Ok(id) = self.open(name.as_str()) else { return self.resolve(name, &defaults, patch) };
         let old = self.definition_of(id)?;
         let new = self.resolve(name, &old, patch)?;
-        let unlifted = Definition::plain(before_lift(self.catalog.get(id)?));
-        let named = OPTIONS.iter().filter(|it| !it.is_feature() && patch.get(it.name).is_some());
+        let mut unlifted = old.clone();
+        unlifted.options = before_lift(self.catalog.get(id)?);
+        // Released programs rely on a declaration that changes features.
+        let compared = OPTIONS.iter().filter(|it| !it.is_feature() || old.features.strict_declare);
+        let named = compared.filter(|it| patch.get(it.name).is_some());
         let differences = Vec::from_iter(
             named
                 .filter(|it| ![it.of(&old), it.of(&unlifted)].contains(&it.of(&new)))

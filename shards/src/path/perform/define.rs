@@ -7,9 +7,10 @@ use ringway_protocol::{Frame, Permission, QueueId, QueueName, Rejection, Request
 use ringway_workflows::Refused;
 
 use super::Performer;
-use super::control::OLD_HOSTS;
+use super::control::{NEW_SETTINGS, OLD_HOSTS};
 use crate::origin::UserId;
 use crate::queue::NOT_SPREAD;
+use crate::queue::journal::AGEING_FORMAT;
 
 /// A request with a patch.
 pub(crate) enum Patching {
@@ -110,6 +111,9 @@ impl Performer {
     ) -> Result<(), Rejection> {
         if new.features != old.features && self.stores.journal().has_old_readers() {
             return Err(OLD_HOSTS);
+        }
+        if new.features.strict_declare && !self.stores.journal().allows(AGEING_FORMAT) {
+            return Err(NEW_SETTINGS);
         }
         let target = new.features.dead_letters.as_ref();
         let target = target.filter(|_| target != old.features.dead_letters.as_ref());

@@ -124,7 +124,8 @@ class Client:
         are not given; see docs/options.md.
 
         :class:`ringway.Conflict` if the queue has another value for a given option, unless
-        ``update`` changes it. The :class:`ringway.Controls` among the arguments are always set.
+        ``update`` changes it. The :class:`ringway.Controls` among the arguments are set,
+        unless the queue has ``strict_declare``.
         """
         queue = Queue(self, arguments.name(name), True, None)
         declare = queue.declare_or_update if arguments.switch(update, "update") else queue.declare

@@ -450,7 +450,9 @@ class Queue(Source, Scheduled):
             self._options = options_of(values_of(only(result, features=False)) | {"level": level})
         if controls := only(patch, features=True):
             self._controls |= controls
-            configure = partial(requests.control, name="configure", value=self._controls)
+            # Older servers know only "configure", which gets no new options.
+            request = "alter" if "strict_declare" in self._controls else "configure"
+            configure = partial(requests.control, name=request, value=self._controls)
             self.restore("controls", configure)
 
     async def configure(self, controls: dict[str, Any]) -> None:

@@ -48,6 +48,7 @@ class OptionValues(TypedDict, total=False):
     track: Seconds | str | None
     dead_letters: str | None
     key_batches: bool | None
+    strict_declare: bool | None
 
 
 OPTIONS = {
@@ -78,6 +79,7 @@ OPTIONS = {
     "track": Option("track_ms", "time", U64, is_feature=True),
     "dead_letters": Option("dead_letters", "queue", is_feature=True),
     "key_batches": Option("key_batches", "switch", is_feature=True),
+    "strict_declare": Option("strict_declare", "switch", is_feature=True),
 }
 UNREPEATABLE = {
     "retry",
