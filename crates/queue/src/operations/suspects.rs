@@ -19,8 +19,9 @@
 //!
 //! A pool that runs each job in a process of its own gets suspects like other messages. Any other
 //! pool leaves all its jobs as suspects when it is killed, and jobs can be long. So it gets other
-//! messages again after [`SUSPECT_WAIT_MS`]. Of more than [`ALONE_MAX`] suspects, each delivery has
-//! twice as many as the one before. If such a delivery is lost, it does not count as an attempt.
+//! messages again after [`SUSPECT_WAIT_MS`]. Of more than [`ALONE_MAX`] suspects it gets
+//! [`FIRST_TOGETHER`], and then as many as have passed. If such a delivery is lost, it does not
+//! count as an attempt.
 //! Its suspects then run at most [`ALONE_MAX`] at a time, and after another such loss alone. So a
 //! job runs at most twice more than its limit says.
 //!
@@ -55,6 +56,8 @@ const PASSED_PER_MORE: u32 = 64;
 const TOGETHER_MAX: u32 = 16;
 /// Up to so many suspects run alone in a pool whose jobs share a process.
 const ALONE_MAX: u64 = 8;
+/// Of more, it gets so many at first. Each crash divides the guilty one's group by eight.
+const FIRST_TOGETHER: u32 = (ALONE_MAX * ALONE_MAX) as u32;
 /// Maximum number of waiting requests that are searched for a free consumer.
 const WAITS_LOOKED_AT_MAX: usize = 64;
 /// Maximum number of groups with suspects that are checked at a time. The remaining groups follow
@@ -321,9 +324,9 @@ impl Store {
         self.check_leases(take)?;
         let slot = take.queue.slot() as u32;
         let passed = self.catalog.at(slot).groups.at(group).waits.suspects_passed;
-        let are_many = u64::from(passed) + self.catalog.at(slot).logs.suspects(group) > ALONE_MAX;
+        let are_many = self.catalog.at(slot).logs.suspects(group) > ALONE_MAX || u64::from(passed) >= ALONE_MAX;
         let together = match is_shared && are_many {
-            true => passed.saturating_add(1),
+            true => passed.max(FIRST_TOGETHER),
             false => (passed / PASSED_PER_MORE).clamp(1, TOGETHER_MAX),
         };
         let Budget { mut messages_max, bytes_max: mut bytes_left } =

@@ -200,7 +200,7 @@ fn many_suspects_run_in_few_rounds_and_only_the_guilty_one_dies() {
         }
         assert_eq!(done, BTreeSet::from_iter((0..200).filter(|job| Some(*job) != poison)));
         assert!(shop.pushed().is_empty());
-        assert!(rounds <= if poison.is_some() { 45 } else { 10 }, "{poison:?}: {rounds}");
+        assert!(rounds <= if poison.is_some() { 24 } else { 4 }, "{poison:?}: {rounds}");
         assert!(runs.iter().all(|runs| *runs <= 2 + 2), "{poison:?}: {runs:?}");
     }
 }
