@@ -166,6 +166,8 @@ pub(crate) const REFUSED_GRACE_NS: u64 = 5_000_000_000;
 /// Nanoseconds after a pool has left a queue in which no refused job of that queue fails. The pool
 /// may have been the only one with the task, and an application needs time to start again.
 pub(crate) const SUCCESSOR_WAIT_NS: u64 = 60_000_000_000;
+/// Nanoseconds that one attempt of a job waits for successors at most, while pools come and go.
+pub(crate) const SUCCESSORS_WAIT_NS: u64 = 5 * SUCCESSOR_WAIT_NS;
 /// Refusals of pools that a partition remembers at least, and for how long after their last use.
 pub(crate) const REFUSALS_MAX: usize = 32_768;
 pub(crate) const REFUSALS_KEPT_NS: u64 = 2 * REFUSED_WAIT_NS;

@@ -9,7 +9,7 @@ use ringway_protocol::{LeaseId, QueueId, Rejection, SubscriptionId};
 
 use crate::clock::Now;
 use crate::containers::slab::NIL;
-use crate::limits::REFUSED_GRACE_NS;
+use crate::limits::{REFUSED_GRACE_NS, SUCCESSORS_WAIT_NS};
 use crate::state::leases::{End, Lease};
 use crate::state::refusals::Job;
 use crate::state::waits::{Asks, Place};
@@ -38,7 +38,10 @@ impl Store {
             refusers.push(pool);
             if self.other_pool(named, &refusers).is_none() {
                 let since_ns = self.refusals.first_ns(named).unwrap_or(now.ns);
-                let until_ns = (since_ns + REFUSED_GRACE_NS).max(self.refusals.awaited_ns(queue));
+                // The time 0 is not known.
+                let latest_ns = if since_ns > 0 { since_ns + SUCCESSORS_WAIT_NS } else { u64::MAX };
+                let awaited_ns = self.refusals.awaited_ns(queue).min(latest_ns);
+                let until_ns = (since_ns + REFUSED_GRACE_NS).max(awaited_ns);
                 let left_ns = until_ns.saturating_sub(now.ns).min(REFUSED_GRACE_NS);
                 let left_ms = left_ns.div_ceil(1_000_000);
                 // The caller of a job that would expire meanwhile is better served by the error.

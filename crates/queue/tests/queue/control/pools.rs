@@ -170,6 +170,23 @@ fn refused_jobs_outlast_the_restart_of_the_only_pool_that_can_run_them() {
     }
 }
 
+#[test]
+fn a_job_that_no_pool_can_run_fails_although_pools_come_and_go() {
+    let mut shop = Shop::new("");
+    shop.stage.advance(1_000);
+    shop.start_pool(1, PoolKind::Processes, 1);
+    shop.put("unknown", &[], 1).unwrap();
+    let rounds = (2..100).position(|pool| {
+        let job = shop.only_push();
+        shop.start_pool(pool, PoolKind::Processes, 1);
+        shop.lose_pool(pool);
+        let passed = shop.refuse(&job);
+        shop.stage.advance(5_010);
+        passed == Passed::Last
+    });
+    assert_eq!(rounds, Some(60));
+}
+
 /// Each round lasts a second, and the job `poison` crashes the pool in it.
 #[test]
 fn many_suspects_run_in_few_rounds_and_only_the_guilty_one_dies() {
