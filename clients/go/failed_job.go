@@ -17,6 +17,16 @@ type FailedJob struct {
 	Payload []byte
 }
 
+// Task returns the name of the job's task, or "" if there is none. A job without the header can
+// name it in the field "task" of a payload in JSON.
+func (j *Job) Task() string {
+	var call struct{ Task string }
+	if task := j.Record.Task(); task != "" || json.Unmarshal(j.Payload, &call) != nil {
+		return task
+	}
+	return call.Task
+}
+
 // FailedJob reads the payload of a job that the server has put for [OnFailure].
 func (r *Record) FailedJob() (FailedJob, error) {
 	var call struct {

@@ -39,6 +39,7 @@ class Stage:
         self.flags += [f"--data={folder / 'data'}"] * case.get("is_stored", False)
         self.port, self.server, self.server_id = free_port(), ExitStack(), 0
         self.pools: dict[str, tuple[subprocess.Popen[bytes], Step]] = {}
+        self.instances: dict[str, Any] = {}
         self.serve()
         self.client = ringway.connect(self.address)
         self.client.declare(self.name, track=case.get("track", "1h"), backoff=0.05)
@@ -136,6 +137,18 @@ class Stage:
         payload = json.dumps({"task": step["task"], "args": step["args"]})
         self.queue.set_schedule(step["schedule"], payload, cron="0 0 29 2 *")
         self.queue.run_schedule(step["schedule"])
+
+    def flow(self, step: Step) -> None:
+        lines = f'queue = "{self.name}"', f"retries = {step['retries']}", 'pause = "50ms"'
+        (flow := self.client.flow("flow")).define("\n".join(["[only]", *lines]))
+        call = {"task": "run", "args": [step["flow"], step["does"]]}
+        self.instances[step["flow"]] = flow.start(json.dumps(call))
+
+    def instance(self, step: Step) -> None:
+        instance = self.instances[step["instance"]]
+        self.wait_until(lambda: instance.state().state != "running", instance.state)
+        assert instance.state().state == step["state"]
+        assert self.lines("runs").count(step["instance"]) <= step["runs_max"]
 
     def signal(self, step: Step) -> None:
         pool, _ = self.pools[step["to"]]

@@ -174,15 +174,14 @@ pub struct TaskHandlers {
     pub tasks: BTreeMap<String, String>,
 }
 
-/// Returns the name of the task that a payload calls.
-pub fn task_in(payload: &[u8]) -> Option<String> {
+/// Returns the name of the task that a payload calls, if it is written without escapes.
+pub fn task_in(payload: &[u8]) -> Option<&str> {
     #[derive(Deserialize)]
-    struct Call {
-        task: String,
+    struct Call<'a> {
+        task: &'a str,
     }
-    let json = str::from_utf8(payload).ok()?.trim_start_matches('\u{feff}').trim_start();
-    // serde would also read a list.
-    json.starts_with('{').then(|| from_json(json).ok().map(|call: Call| call.task))?
+    let object = payload.trim_ascii_start().starts_with(b"{").then_some(payload)?;
+    serde_json::from_slice(object).ok().map(|call: Call<'_>| call.task)
 }
 
 /// The payload of the job that follows a final failure.

@@ -39,7 +39,7 @@ heap!(
     Store: catalog, segments, leases, waits, sleepers, subscriptions, leaving, held_puts, prepared,
     wheel, offers, starved, suspected, purges, workflows, steps, controlled, due_moves, sessions,
     uses, schedule, scratch, selection, claimed, cuts, ending, stretches, record, dead_letter,
-    dead_letters_alone, refusals; each purges
+    dead_letters_alone, refusals, lost_steps; each purges
 );
 
 impl Store {

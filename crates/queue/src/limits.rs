@@ -177,3 +177,7 @@ pub(crate) const HANDLERS_BYTES_MAX: usize = 32 << 10;
 /// The time to live of a failure handler's job, almost 100 years. Only this value replaces a
 /// shorter one of the queue. Unlike a header, it is known while the record is on the disk.
 pub(crate) const HANDLER_TTL_MS: u64 = ringway_protocol::limits::DURATION_MS_MAX - 7_311;
+/// Steps that were lost with their consumers that a partition remembers, and for how many
+/// nanoseconds. Beyond that, the next attempt of such a step is delivered like any other message.
+pub(crate) const LOST_STEPS_MAX: usize = 32_768;
+pub(crate) const LOST_STEPS_KEPT_NS: u64 = 3_600_000_000_000;

@@ -1,6 +1,6 @@
 //! The queues of one partition, with all tables that they share.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use ringway_protocol::{QueueId, QueueOptions};
 
@@ -73,6 +73,8 @@ pub struct Store {
     pub(crate) callers: Callers,
     pub(crate) sessions: Sessions,
     pub(crate) refusals: Refusals,
+    /// By their hashes, the steps whose next attempt is a suspect: in which group, and until when.
+    pub(crate) lost_steps: BTreeMap<u64, (usize, u64)>,
     /// The records of the jobs that follow the final failures of this turn.
     pub(crate) failures: Vec<(QueueId, Vec<u8>)>,
     pub(crate) uses: Uses,
@@ -132,6 +134,7 @@ impl Store {
             callers: Callers::default(),
             sessions: Sessions::default(),
             refusals: Refusals::default(),
+            lost_steps: BTreeMap::new(),
             failures: Vec::new(),
             uses: Uses::default(),
             schedule: Schedule::new(),

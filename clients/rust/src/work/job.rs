@@ -54,9 +54,12 @@ impl Running {
         if record.blob().is_some() { message.with_blob(&self.blob) } else { message }
     }
 
-    /// The name of its task, if it has one.
+    /// The name of its task, from its header or else from the field `task` of a payload in JSON.
     pub fn task(&self) -> Option<&str> {
-        str::from_utf8(self.message().header(TASK)?).ok()
+        match self.message().header(TASK) {
+            Some(task) => str::from_utf8(task).ok(),
+            None => words::task_in(self.payload()),
+        }
     }
 
     /// Reads the payload of a job that the server has put for

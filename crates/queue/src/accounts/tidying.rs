@@ -108,6 +108,7 @@ impl Store {
             self.refusals.clear();
         }
         self.refusals.age(self.uses.clock_ns);
+        self.lost_steps.retain(|_, (_, until_ns)| *until_ns > self.uses.clock_ns);
         self.wheel.shrink(busy + self.waits.slots.slots());
     }
 

@@ -181,7 +181,13 @@ impl Store {
         stored: &mut Receipt,
     ) -> Result<(), Rejection> {
         let is_empty = self.catalog.get(put.queue)?.logs.live() == 0;
-        self.put_with(if is_empty { Leeway::Unlimited } else { Leeway::Twice }, put, now, stored)
+        self.put_with(if is_empty { Leeway::Unlimited } else { Leeway::Twice }, put, now, stored)?;
+        if !self.lost_steps.is_empty()
+            && let Some(step) = put.records.iter().next()
+        {
+            self.suspect_if_lost(put.queue, &step, stored.first_sequence(), now);
+        }
+        Ok(())
     }
 
     /// Refuses a new instance that would exceed a quota of its workflow's queue.

@@ -307,7 +307,12 @@ impl Store {
                 next => (next.map_or(piece.end(), |(key, _)| key.1), End::Undelivered(now)),
             };
             let mut front = self.segments.split(&mut piece, until);
-            if matches!(end, End::Abandoned(..)) && (may_have_crashed || front.is_suspect()) {
+            // The lease of a last attempt outlasts its subscription, so its pool is unknown.
+            // The loss matters for a step that its workflow sends again.
+            let is_only = || self.segments.traits_of(&front).attempts_max() == Some(1);
+            if matches!(end, End::Abandoned(..))
+                && (may_have_crashed || front.is_suspect() || is_only())
+            {
                 if !front.is_suspect() {
                     front.losses += 1;
                 } else if !is_alone && front.losses < LOSSES_MAX {

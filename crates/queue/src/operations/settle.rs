@@ -3,6 +3,7 @@
 
 pub(crate) mod dying;
 mod failures;
+mod lost_steps;
 mod pending;
 pub(crate) mod returning;
 

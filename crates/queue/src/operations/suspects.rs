@@ -324,7 +324,8 @@ impl Store {
         self.check_leases(take)?;
         let slot = take.queue.slot() as u32;
         let passed = self.catalog.at(slot).groups.at(group).waits.suspects_passed;
-        let are_many = self.catalog.at(slot).logs.suspects(group) > ALONE_MAX || u64::from(passed) >= ALONE_MAX;
+        let are_many = self.catalog.at(slot).logs.suspects(group) > ALONE_MAX
+            || u64::from(passed) >= ALONE_MAX;
         let together = match is_shared && are_many {
             true => passed.max(FIRST_TOGETHER),
             false => (passed / PASSED_PER_MORE).clamp(1, TOGETHER_MAX),

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::words::{task_in, to_json};
+use ringway_jobs::words::to_json;
 use ringway_protocol::record::{ON_FAILURE, TASK, check_label};
 use ringway_protocol::{Code, Record, Rejection};
+use ringway_workflows::task_of_call;
 
 use super::queue::Queue;
 use crate::containers::heap::heap;
@@ -93,7 +94,7 @@ impl Queue {
 /// Returns the task that a job names in its header, or else in its payload.
 pub(crate) fn task_of(job: &Record<'_>) -> Option<String> {
     let named = job.header(TASK).map(|task| String::from_utf8_lossy(task).into_owned());
-    named.or_else(|| task_in(job.payload).filter(|task| check_label(task.as_bytes()).is_ok()))
+    named.or_else(|| task_of_call(job.payload))
 }
 
 heap!(Handlers: of_tasks, spared_until);

@@ -134,6 +134,10 @@ impl Store {
         if reason != Reason::Deliveries || !is_repeated {
             return true;
         }
+        let has_error = self.callers.told.get(&key).is_some_and(|it| !it.sentence().is_empty());
+        if one.losses > 0 && !has_error {
+            self.note_lost_step(holder, one, now);
+        }
         self.callers.told.remove(&key);
         self.catalog.at_mut(holder.slot).groups.at_mut(holder.group).counters.removed += 1;
         self.end(holder, one, true, Ending::Repeated);
