@@ -103,6 +103,7 @@ impl Config {
             // Ids begin with the time.
             ..PlaneConfig::default()
         };
+        check_own_token(&plane)?;
         let export = Export::check(settings.otlp.as_deref())?;
         let keys = users.as_ref().map(Users::access_keys).unwrap_or_default();
         // Also if HTTP is off: it then answers HTTP clients with an HTTP error.
@@ -254,6 +255,18 @@ fn token(settings: &Settings) -> Result<Vec<u8>, Failure> {
         ));
     }
     Ok(token.into_bytes())
+}
+
+/// Refuses a token of the server that is also that of a user, who would get all permissions.
+fn check_own_token(plane: &PlaneConfig) -> Result<(), Failure> {
+    let own = Some(ringway_shards::users::hash(&plane.token));
+    match plane.users.iter().flatten().find(|user| user.token == own) {
+        Some(user) => Err(Failure::usage(
+            format!("token: it is that of the user {}, who would get all permissions", user.name),
+            "start the server without --token, and without a client's RINGWAY_TOKEN",
+        )),
+        None => Ok(()),
+    }
 }
 
 fn certificates(settings: &Settings) -> Result<Option<Certificates>, Failure> {
@@ -471,6 +484,16 @@ mod tests {
     #[test]
     fn other_addresses_need_a_word() {
         assert!(config("listen = '0.0.0.0:7311'\ninsecure = true").is_ok());
+    }
+
+    #[test]
+    fn the_token_of_a_user_cannot_be_that_of_the_server() {
+        use ringway_shards::users::{User, hash};
+        for (token, is_accepted) in [("", true), ("other", true), ("of ann", false)] {
+            let users = Some(vec![User { token: Some(hash(b"of ann")), ..User::default() }]);
+            let plane = PlaneConfig { token: token.into(), users, ..PlaneConfig::default() };
+            assert_eq!(check_own_token(&plane).is_ok(), is_accepted);
+        }
     }
 
     #[test]
