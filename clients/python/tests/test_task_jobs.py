@@ -264,7 +264,22 @@ def test_the_unset_fields_of_a_model_stay_unset() -> None:
     assert json.loads(payload)["args"][0]["customers"][0]["creditLimit"] == "0"
     _, (got, got_stamped), _ = read_call(payload.encode())
     assert got.model_dump(exclude_unset=True) == {"customers": [{"since": DAY}]}
-    assert (got_stamped.token, "email" in got_stamped.model_fields_set) == (stamped.token, False)
+    assert (got_stamped.token, got_stamped.model_fields_set) == (stamped.token, set())
+
+
+class NewPatch(Patch):
+    email: str | None = "new default"
+    dry_run: bool = False
+
+
+def test_an_old_worker_gets_the_values_of_a_new_model_or_refuses_it() -> None:
+    def in_old_worker(patch: NewPatch) -> Any:
+        payload = ringway.Tasks("shop").task(name="f")(lambda _: None).payload(patch)
+        return read_call(payload.replace("NewPatch", "Patch").encode())[1][0]
+
+    assert in_old_worker(NewPatch()).email == "new default"
+    with pytest.raises(ringway.CannotRun, match="Patch has no field dry_run"):
+        in_old_worker(NewPatch(dry_run=True))
 
 
 def test_a_task_of_another_language_is_refused_whatever_its_payload_is() -> None:

@@ -31,7 +31,7 @@ Types = dict[str, Any]
 _FOLD = "+fold"
 """Marks the second of two equal times at the end of daylight saving, which ISO 8601 cannot."""
 _UNSET = "unset"
-"""Marks a field of a model that was not set. Its default is there for other languages."""
+"""Marks a field of a model that was not set. Its value is the default of the producer."""
 _PLAIN = frozenset({str, int, bool, type(None)})
 MISFITS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError, OSError
 
@@ -92,7 +92,7 @@ def read(value: Any, types: object) -> Any:
         try:
             holder, key = _locate(root, path)
             if types[path] == _UNSET and path and isinstance(holder, dict):
-                del holder[key]
+                holder[key] = models.Unset(holder[key])
             else:
                 holder[key] = _read_one(holder[key], types[path])
         except (*MISFITS, RecursionError) as why:
@@ -219,6 +219,8 @@ def _read_one(value: Any, name: str) -> Any:
         raise LookupError(
             "this process has imported no such dataclass, enum or named tuple: import its module"
         )
+    if models.is_model(kinds[0]):
+        return models.read(kinds[0], value, is_exact=True)
     return read_object(value, kinds[0])
 
 
