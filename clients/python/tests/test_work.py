@@ -447,3 +447,22 @@ def test_tasks_run_in_threads_and_in_the_loop(address: str, name: str) -> None:
             with pytest.raises(ringway.JobFailed, match=error):
                 call.result()
     app.close()
+
+
+def test_a_pool_says_why_it_is_stuck(
+    address: str,
+    queue: ringway.Queue,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def hangs(job: ringway.Job) -> None:
+        until(lambda: job.payload.decode() in caplog.text, PATIENCE)
+
+    async def blocks(job: ringway.Job) -> None:
+        hangs(job)
+
+    monkeypatch.setattr("ringway.pool.watchdog.LOOK_SECONDS", 0.6)
+    for handle, warning in (hangs, "can begin no job"), (blocks, "has a blocked event loop"):
+        with running(with_asyncio, address, queue.name, handle, attempts=1, timeout=2):
+            queue.put(warning)
+            until(lambda: warning in caplog.text, PATIENCE)  # noqa: B023

@@ -10,6 +10,7 @@ no lock. "Pools" in docs/protocol-reference.md lists them.
 ``runner``      calls the handler, in a thread or in an event loop
 ``outcomes``    results and exceptions as requests
 ``settler``     sends outcomes, and keeps those whose lease has ended
+``watchdog``    warns of a blocked event loop
 ``watches``     follows cancellations, and renews the leases of a lost subscription
 ``places``      the places for jobs, and their report for ``ringway work ls``
 ``channel``     the requests, timers and coroutines of a pool

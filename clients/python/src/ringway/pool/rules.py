@@ -41,6 +41,7 @@ from ringway.pool.runner import Runner, Tell
 from ringway.pool.runs import CANCELLED, DRAINED, Claim, Identity, Run, Stage
 from ringway.pool.settings import PAUSE_SECONDS, REQUEST_SECONDS, Handler, Settings
 from ringway.pool.settler import Settler
+from ringway.pool.watchdog import Watchdog
 from ringway.pool.watches import Watches
 from ringway.waits import Future
 from ringway.worker.answers import result_bytes
@@ -72,6 +73,7 @@ class Pool:
         self._runner = Runner(handle, engine.loop, tell, self._returned)
         self._settler = Settler(self.channel, self._forget, self._changed)
         self._watches = Watches(self.channel, self._cancel)
+        self._watchdog = Watchdog(self.channel)
         self._places = Places(settings.concurrency)
         self._runs: dict[Identity, Run] = {}
         self._active: set[Run] = set()
@@ -104,6 +106,7 @@ class Pool:
     def begin(self) -> None:
         """Starts the timers."""
         self.channel.spawn(self._look_regularly())
+        self._watchdog.start()
         self._tick_later()
 
     def wait(self, caller: Waiter) -> None:
@@ -155,6 +158,7 @@ class Pool:
         self._stop_handlers()
         self.channel.close()
         self._runner.close()
+        self._watchdog.stop()
         if feed := self._feed:
             self.channel.engine.unsubscribe(feed.queue, feed)
         self._answer("ended")
@@ -470,6 +474,10 @@ class Pool:
         self._tick_later()
         self._answer("wait")
         self._settler.trim()
+        self._watchdog.feed()
+        if len(self._overdue) >= self._settings.concurrency:
+            cause = "all its handlers continue beyond their time limits; restart the process"
+            self.channel.complain("can begin no job", cause)
         if (feed := self._feed) and feed.id:
             self._show_life(feed)
             self._tend_runs()
