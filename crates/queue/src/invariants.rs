@@ -3,6 +3,7 @@
 //! They count again what the code keeps as sums, so only tests check them.
 
 mod indexes;
+mod replays;
 
 use crate::containers::slab::NIL;
 use crate::log::Log;

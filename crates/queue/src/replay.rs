@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod lead;
+pub(crate) mod passing;
 pub(crate) mod payloads;
 pub(crate) mod record;
 pub(crate) mod repartition;

@@ -16,12 +16,14 @@
 //! its number of messages are cached. It gets the time of the turn when it becomes active.
 
 mod accounting;
+mod bundle;
 pub(crate) mod shared;
 
 use ringway_protocol::{QueueId, Rejection};
 
 use self::accounting::Accounting;
 pub use self::accounting::Scarce;
+pub use self::bundle::Bundle;
 use self::shared::{Shared, SpareBuffers};
 use crate::clock::Now;
 use crate::limits::FREED_PIECES_MAX;
@@ -115,19 +117,6 @@ impl Stores {
             freed: 0,
             now: Now::default(),
             answering: (0, 0),
-        }
-    }
-
-    /// Replaces the stores of `shard` with the stores that `before` has for the same partitions,
-    /// and drops the remaining stores of `before`. `before` belongs to the shard `owner`, which ran
-    /// all of these partitions until now.
-    pub fn adopt(&mut self, shard: usize, (before, owner): (Self, usize)) {
-        for (partition, mut store) in before.partitions.of_shard(owner).zip(before.stores) {
-            let is_served = self.partitions.absence(partition).is_none();
-            if is_served && self.partitions.shard(partition) == shard {
-                store.join(&self.shared);
-                *self.at(partition) = store;
-            }
         }
     }
 

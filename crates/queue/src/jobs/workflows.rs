@@ -432,6 +432,16 @@ impl Store {
         }
     }
 
+    /// Lets the workflows repeat what they had under way when their plane ended.
+    pub(crate) fn lead_workflows_again(&mut self, now: Now) {
+        for queue in self.workflow_queues() {
+            let entry = self.workflows.lend_or_add(&mut self.catalog, queue.slot() as u32);
+            (entry.awaits_results, entry.is_resumed) = (false, false);
+            entry.findings.clear();
+            self.with_workflow(queue, now, |workflow, _| workflow.forget_tickets(clocks(now)));
+        }
+    }
+
     /// Passes the state of a queue's workflow on as changes.
     pub(crate) fn write_workflow<E>(
         &self,

@@ -118,6 +118,15 @@ impl Blobs {
         &self.uploads.by_connection
     }
 
+    /// Forgets which users and connections have uploaded the blobs.
+    pub(crate) fn forget_uploaders(&mut self) {
+        for slot in 0..self.slots.slots() as u32 {
+            let blob = &mut self.slots[slot];
+            blob.uploader = None;
+            blob.wait.iter_mut().for_each(|wait| wait.uploader = None);
+        }
+    }
+
     /// Creates an empty blob and returns its slot.
     pub(crate) fn begin(&mut self) -> Result<u32, Rejection> {
         if self.slots.len() == BLOBS_MAX {
@@ -250,6 +259,16 @@ impl Blobs {
 
 /// Evicts the bytes of blobs, and loads the parts that consumers download.
 impl Blobs {
+    /// Counts the blobs of an earlier cache in the present one.
+    pub(crate) fn recount_cached(&mut self) {
+        for slot in 0..self.slots.slots() as u32 {
+            self.slots[slot].is_listed = false;
+            if std::mem::take(&mut self.slots[slot].cached_bytes) > 0 {
+                self.count_cached(slot);
+            }
+        }
+    }
+
     /// Updates the bytes for which a stored blob counts in the cache.
     pub(crate) fn count_cached(&mut self, slot: u32) {
         let (Some(cache), blob) = (&self.cache, &mut self.slots[slot]) else { return };

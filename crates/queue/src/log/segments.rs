@@ -207,6 +207,24 @@ impl Segments {
         (self[*slot].queue == queue && sequence < self[*slot].end()).then_some(*slot)
     }
 
+    /// Counts the memory of an earlier cache in the present one, and forgets the loads of that one.
+    pub fn recount_cached(&mut self) {
+        let (Some(cache), partition) = (self.cache.clone(), self.partition) else { return };
+        for slot in 0..self.slots.slots() as u32 {
+            let segment = &mut self.slots[slot];
+            for window in segment.windows_mut().into_iter().flat_map(|it| it.end_all_wants()) {
+                let (first, number) = (window.indices.start, window.number);
+                let bytes = window.memory.capacity() as u64;
+                cache.count_window(WindowId { partition, slot, first, number }, bytes);
+                window.is_counted = true;
+            }
+            segment.is_listed = false;
+            let bytes = std::mem::take(&mut segment.cached_bytes);
+            self.count_cached(slot, bytes);
+        }
+        self.blobs.recount_cached();
+    }
+
     /// Updates the bytes for which a segment of a stored queue counts in the cache.
     #[inline(never)]
     pub fn count_cached(&mut self, slot: u32, bytes: u64) {

@@ -30,6 +30,9 @@ impl Store {
     pub fn use_cache(&mut self, cache: Rc<Cache>) {
         self.segments.blobs.cache = Some(cache.clone());
         self.segments.cache = Some(cache);
+        if self.segments.changes.recorded.is_some() {
+            self.segments.recount_cached();
+        }
     }
 
     /// Returns true if the next messages of a queue's default group have to be loaded, and notes

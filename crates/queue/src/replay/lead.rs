@@ -74,7 +74,7 @@ impl Store {
     /// Gives the consumers of the other store time to connect again, and to settle or extend their
     /// leases, however long the server was away. The leases of subscriptions and of moves last no
     /// longer than that, because these ended with the other store.
-    fn await_consumers(&mut self, now: Now) {
+    pub(super) fn await_consumers(&mut self, now: Now) {
         let leases = self.leases.iter_from(0).filter(|(_, lease)| lease.queue != NIL);
         let ends = leases.filter_map(|(slot, lease)| {
             let left_ns = lease.ends_ns.saturating_sub(self.leases.applied_ns);

@@ -288,7 +288,7 @@ impl Store {
 }
 
 /// A function that receives encoded changes. No change is split between two calls.
-pub(super) type Write<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
+pub(crate) type Write<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
 
 /// Encodes changes, and passes them on in parts.
 pub(crate) struct Writer<'a> {
@@ -298,7 +298,7 @@ pub(crate) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(write: Write<'a>) -> Self {
+    pub(crate) fn new(write: Write<'a>) -> Self {
         Self { write, part: Vec::new(), time_ms: None }
     }
 
@@ -328,7 +328,7 @@ impl<'a> Writer<'a> {
         if self.part.len() >= PART_BYTES { self.flush() } else { Ok(()) }
     }
 
-    pub(super) fn flush(&mut self) -> io::Result<()> {
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
         if self.part.is_empty() {
             return Ok(());
         }
@@ -363,7 +363,7 @@ fn runs(segment: &Segment) -> impl Iterator<Item = (u64, u64, bool)> + '_ {
 }
 
 /// Writes the definition of a queue: options, pause state, groups, bindings and parts.
-pub(super) fn write_queue(queue: &Queue, writer: &mut Writer<'_>) -> io::Result<()> {
+pub(crate) fn write_queue(queue: &Queue, writer: &mut Writer<'_>) -> io::Result<()> {
     let (slot, part) = (queue.id.slot() as u32, queue.logs.part_number());
     let (options, name) = (queue.options, queue.name.as_str());
     let declared = Change::Declared { queue: queue.id, part, options, name };

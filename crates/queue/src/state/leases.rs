@@ -99,7 +99,7 @@ impl Nothing for Many {
 pub(crate) enum Taker {
     /// A take, or a subscription of this store.
     Consumer,
-    /// A subscription or an operation of the store whose changes this one has applied.
+    /// A move, or a subscription of the store whose changes this one has applied.
     Departed,
     /// The subscription of a pool, of which only the jobs in [`Leases::begun`] have begun.
     Pool,
@@ -417,6 +417,13 @@ impl Leases {
         for lease in self.slots.iter().filter(|lease| lease.queue != NIL) {
             self.consumers.add_leases(lease.consumer, 1);
         }
+    }
+
+    /// Lets the leases belong to no known consumer. [`Leases::join`] has to follow.
+    pub fn forget_consumers(&mut self) {
+        (0..self.slots.slots() as u32).for_each(|slot| self.slots[slot].consumer = Consumer::NONE);
+        self.consumers.forget_suspects();
+        self.late = None;
     }
 
     #[inline]

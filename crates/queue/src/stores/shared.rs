@@ -39,8 +39,18 @@ pub(crate) struct Shared {
     blob_pool_bytes: Total,
 }
 
+impl Shared {
+    /// Creates the state for stores that serve no requests.
+    pub fn without_shard() -> Self {
+        Self { leases_by_consumer: LeasesByConsumer::without_consumers(), ..Self::default() }
+    }
+}
+
 impl Store {
-    /// Makes the store one of the stores of a shard. It must not have served requests yet.
+    /// Makes the store one of the stores of a shard. It must have no waiting requests.
+    ///
+    /// This has to replace every `Rc` that stores share, apart from the cache: a
+    /// [`Bundle`](super::Bundle) moves to another thread.
     pub(crate) fn join(&mut self, shard: &Shared) {
         self.share_journal(shard.journal.clone());
         self.uses.first_partition = shard.first_partition;

@@ -126,6 +126,19 @@ impl Workflow {
         });
     }
 
+    /// Makes the messages due again that are on their way, because no ticket will be returned.
+    pub fn forget_tickets(&mut self, now: Now) {
+        let sending = self.instances.iter().filter(|(_, instance)| instance.leaving > 0);
+        for id in Vec::from_iter(sending.map(|(id, _)| id.clone())) {
+            self.change(&id, now, &mut |_| (), |turn| {
+                turn.instance.leaving = 0;
+                let tasks = turn.instance.steps.iter_mut().flat_map(|step| &mut step.tasks);
+                let leaving = tasks.filter(|task| task.progress == Progress::Leaving);
+                leaving.for_each(|task| task.progress = Progress::Due);
+            });
+        }
+    }
+
     /// Lets an instance try again for each queue that has refused messages.
     pub fn try_again(&mut self, now: Now) {
         let queues: Vec<Rc<str>> = self.refused.keys().cloned().collect();

@@ -111,6 +111,12 @@ impl Windows {
         self.wanted.get_mut().remove(at)
     }
 
+    /// Forgets all wanted windows, and returns the loaded ones.
+    pub fn end_all_wants(&mut self) -> &mut [Window] {
+        self.wanted.get_mut().clear();
+        &mut self.loaded
+    }
+
     /// Adds a window that was wanted until now.
     pub fn insert(&mut self, window: Window) {
         self.loaded.insert(self.loaded_before(window.indices.start), window);

@@ -23,6 +23,7 @@ use crate::log::segments::Segments;
 use crate::operations::take::Taken;
 use crate::state::delayed::PENDING_NS;
 use crate::state::leases::Leases;
+use crate::state::leases::Taker;
 use crate::state::queue::Queue;
 use crate::store::Store;
 
@@ -107,6 +108,9 @@ impl Store {
         // After a crash, the messages of a pushed lease return before its full time is over.
         let change = Change::Pushed { queue: queue.slot() as u32, lease: taken.lease };
         self.segments.changes.record(|| change);
+        if let Some(slot) = self.leases.slot(taken.lease) {
+            self.leases[slot].taker = Taker::Departed;
+        }
         Ok(())
     }
 }

@@ -60,6 +60,13 @@ pub(crate) enum Meanwhile {
 #[derive(Clone, Debug)]
 pub(crate) struct LeasesByConsumer(Rc<RefCell<Vec<u32>>>);
 
+impl LeasesByConsumer {
+    /// Creates a short table, for stores in which all leases have [`Consumer::NONE`].
+    pub fn without_consumers() -> Self {
+        Self(Rc::new(RefCell::new(vec![0; 1 << u8::BITS])))
+    }
+}
+
 impl Default for LeasesByConsumer {
     fn default() -> Self {
         Self(Rc::new(RefCell::new(vec![0; 1 << HASH_BITS])))
@@ -151,6 +158,11 @@ impl Consumers {
         self.turns.remove(&lease);
         self.openings.remove(&lease);
         Some(asker)
+    }
+
+    /// Forgets which consumers hold suspects.
+    pub(super) fn forget_suspects(&mut self) {
+        (self.holders, self.suspects, self.turns, self.openings) = Default::default();
     }
 
     /// Lets the holder of a suspect get messages that are no suspects. Returns that consumer.
