@@ -3,11 +3,13 @@
 mod config;
 pub mod data;
 mod drive;
+mod group_stores;
 mod memory;
 mod pool;
 mod standby;
 mod waiting;
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
@@ -21,7 +23,7 @@ use ringway_protocol::{QueueName, QueueOptions, Rejection};
 use rtrb::{Producer, RingBuffer};
 
 use self::data::Data;
-use self::drive::{ShardStart, ShardStartError, Source};
+use self::drive::{Remains, ShardStart, ShardStartError, Source};
 use crate::gateway::{Gateway, GatewayPorts};
 use crate::lane::{Command, Lane, LaneError};
 use crate::machine::affinity;
@@ -45,6 +47,8 @@ use crate::storage::recovery::Progress;
 use crate::users::{Registry, User};
 
 pub use self::config::{PlaneConfig, first_id_number};
+#[doc(hidden)]
+pub use self::group_stores::GroupStores;
 pub use self::memory::follow_memory_limit;
 pub use self::pool::{Job, Pool, Stopper};
 pub use self::standby::{Sections, Standby};
@@ -94,7 +98,7 @@ struct ShardHandle {
     /// to itself.
     commands: Mutex<Producer<Command>>,
     doorbell: Arc<Doorbell>,
-    thread: Option<ExecutorHandle<Vec<(String, u64)>>>,
+    thread: Option<ExecutorHandle<Remains>>,
 }
 
 impl Plane {
@@ -236,16 +240,33 @@ impl Plane {
         self.join()
     }
 
+    /// Stops the plane of a cluster's host, and returns the stores of each Raft group.
+    ///
+    /// # Errors
+    /// When a shard's thread was lost.
+    #[doc(hidden)]
+    pub fn retire(mut self) -> Result<BTreeMap<u8, GroupStores>, ExecutorError> {
+        let (mut shards, mut groups) = (self.join_shards()?, BTreeMap::new());
+        while let Some(group) = shards.iter().find_map(|it| it.stores.keys().next().copied()) {
+            let parcels = shards.iter_mut().map(|it| it.stores.remove(&group).unwrap_or_default());
+            groups.insert(group, GroupStores::of(parcels.collect()));
+        }
+        Ok(groups)
+    }
+
     fn join(&mut self) -> Result<DrainReport, ExecutorError> {
+        let shards = self.join_shards()?.into_iter();
+        let mut left_over = Vec::from_iter(shards.flat_map(|shard| shard.left_over));
+        left_over.sort();
+        Ok(DrainReport { left_over })
+    }
+
+    fn join_shards(&mut self) -> Result<Vec<Remains>, ExecutorError> {
         self.shards.iter().for_each(|shard| {
             shard.command(Command::Stop);
         });
-        let mut report = DrainReport::default();
-        for thread in self.shards.iter_mut().filter_map(|shard| shard.thread.take()) {
-            report.left_over.extend(thread.join()?);
-        }
-        report.left_over.sort();
-        Ok(report)
+        let threads = self.shards.iter_mut().filter_map(|shard| shard.thread.take());
+        threads.map(ExecutorHandle::join).collect()
     }
 }
 

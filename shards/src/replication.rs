@@ -7,7 +7,7 @@
 //! a turn go to several of them. A position is committed when all changes up to it are.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -50,6 +50,8 @@ struct Shared {
     must_stop: AtomicBool,
     is_deposed: AtomicBool,
     doorbell: OnceLock<Arc<Doorbell>>,
+    /// The changes with which the shard has ended. The ring may have had no slot for them.
+    last: Mutex<Option<Proposal>>,
 }
 
 /// The end of a shard.
@@ -194,6 +196,15 @@ impl Proposer {
         }
     }
 
+    /// Proposes all changes that are left, so that the logs can reach the state of the stores.
+    pub fn finish(mut self, shard: usize, stores: &mut Stores) {
+        self.gather(shard, stores);
+        for route in self.routes.into_iter().filter(|route| route.gathered_after.is_some()) {
+            let last = Proposal { position: self.position, sections: route.gathered.into() };
+            *route.shared.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(last);
+        }
+    }
+
     /// Adds changes of bindings for group 0. They have positions in the journal, which the next
     /// [`Proposer::propose`] takes.
     pub(crate) fn add_bindings(&mut self, sections: Vec<u8>) {
@@ -291,6 +302,15 @@ impl Proposals {
     /// Takes the next proposal.
     pub fn take(&mut self) -> Option<Proposal> {
         self.ring.pop().ok()
+    }
+
+    /// Takes the next proposal of a shard that [has ended](Proposals::has_ended). Returns `None`
+    /// only after its very last change.
+    pub fn take_remaining(&mut self) -> Option<Proposal> {
+        // Pairs with the release of the ring's other end, which `has_ended` has seen.
+        fence(Acquire);
+        self.take()
+            .or_else(|| self.shared.last.lock().unwrap_or_else(PoisonError::into_inner).take())
     }
 
     /// Lets the replies leave that depend on changes up to this position.

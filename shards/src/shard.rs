@@ -16,6 +16,7 @@ mod liveness;
 mod loading;
 mod memory;
 mod parts;
+mod retiring;
 mod sessions;
 mod storing;
 mod transport;
@@ -54,6 +55,7 @@ use crate::users::Gate;
 use crate::world::{Completion, Now, Outgoing, Wheel, World};
 
 pub use self::closing::Life;
+pub(crate) use self::storing::Tidying;
 pub use self::storing::{Begin, Destination, Known, Restored};
 
 /// The configuration of a shard.
@@ -171,14 +173,19 @@ pub struct Shard<W: World> {
 
 impl ShardConfig {
     fn of_stores(&self) -> StoreConfig {
-        StoreConfig {
-            partition: 0,
-            defaults: self.defaults,
-            queues_max: crate::limits::QUEUES_MAX,
-            leases_max: crate::limits::LEASES_MAX,
-            waits_max: crate::limits::WAITS_MAX,
-            seed: self.seed,
-        }
+        store_config(self.defaults, self.seed)
+    }
+}
+
+/// Returns the configuration of the stores of a shard.
+pub(crate) fn store_config(defaults: QueueOptions, seed: u64) -> StoreConfig {
+    StoreConfig {
+        partition: 0,
+        defaults,
+        queues_max: crate::limits::QUEUES_MAX,
+        leases_max: crate::limits::LEASES_MAX,
+        waits_max: crate::limits::WAITS_MAX,
+        seed,
     }
 }
 

@@ -122,8 +122,8 @@ pub enum Done {
     Applied(u64),
     /// The host has no means for the shards that this order asked for, beside those that lead.
     NotRestored(u64),
-    /// A layout has used up the standby, and with it this offer of the group, if any.
-    Taken(Option<LayoutId>),
+    /// A layout has taken the stores of the group with this offer.
+    Taken(LayoutId),
     /// The shards wait to begin this layout, and have this [summary](crate::summary).
     Gathered(LayoutId, Bytes),
 }

@@ -62,8 +62,8 @@ pub const REPLICAS_MIN: usize = 3;
 pub const ZONE_BYTES_MAX: usize = 63;
 /// Raft groups of a split cluster, beside group 0.
 pub const GROUPS_MAX: u8 = 64;
-/// Threads of such a group on each of its hosts: the node and its workers.
-pub const THREADS_PER_GROUP: usize = 4;
+/// Threads of such a group on each of its hosts: the node, its workers and its standby.
+pub const THREADS_PER_GROUP: usize = 5;
 /// Its file descriptors there: of its thread, two connections to each other replica, and files.
 pub const DESCRIPTORS_PER_GROUP: usize = DESCRIPTORS_PER_THREAD + 2 * 4 + 8;
 
@@ -120,6 +120,8 @@ pub const WANTED_RUNS: usize = 4_096;
 /// Entries after which a checkpoint is due, however large the last one was. Each needs memory, and
 /// the node sends no heartbeats while it lists them for the checkpoint.
 pub const CHECKPOINT_ENTRIES: u64 = 1 << 20;
+/// Ticks for which a restore waits after a change of the layout, so that the next one serves first.
+pub const RESTORE_PAUSE_TICKS: u64 = 3;
 /// Checkpoints after which a follower replaces its shards. They fire no timers, so they keep memory
 /// that a leader frees. Replacing them costs about as much as writing the checkpoint.
 pub const CHECKPOINTS_PER_RESTORE: u64 = 8;

@@ -112,8 +112,7 @@ pub struct Output {
 /// Work for the shards. The first two are answered by [`Done::Applied`] with their number.
 #[derive(Debug)]
 pub enum Order {
-    /// Replace the standby by new shards that have the state of this checkpoint. That of a further
-    /// group only replaces its own partitions.
+    /// Replace the standby of the group, or its kept stores, by the state of this checkpoint.
     Restore(u64, Arc<Checkpoint>),
     /// Let the standby apply the next entries.
     Apply(u64, Vec<Payload>),
@@ -121,14 +120,14 @@ pub enum Order {
     Lead(Layout, usize, Vec<Proposer>),
     /// From a further group: let the next layout begin with its partitions.
     Offer(Offer),
-    /// Use up the standby for a layout of such offers. [`Done::Gathered`] is the answer.
+    /// Take the stores of such offers for a layout. [`Done::Gathered`] is the answer.
     Gather(Box<Gathering>),
     /// Let it serve clients, with the summaries of all hosts of that layout.
     Begin(Vec<Bytes>),
     /// End the shards that serve. They are deposed already. A further group withdraws its offer.
     Depose,
-    /// After the end of a further group's node: drop its partitions from the standby.
-    Close(Vec<u16>),
+    /// After the end of a further group's node: drop its stores.
+    Close,
 }
 
 /// What the node of a further group has to know of its host.
@@ -422,11 +421,6 @@ impl Node {
     /// Returns true for group 0 of a cluster in which other groups have the partitions.
     pub fn is_split(&self) -> bool {
         self.config.group == 0 && self.roster.split.is_some()
-    }
-
-    /// Returns the partitions of a further group, as far as its node knows them.
-    pub fn partitions(&self) -> Vec<u16> {
-        self.roster.split.iter().flat_map(|split| split.partitions(self.config.group)).collect()
     }
 
     /// Returns the last roster that is committed.

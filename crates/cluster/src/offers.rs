@@ -1,20 +1,25 @@
-//! How the Raft groups of a split cluster share the standby of a host.
+//! How the Raft groups of a split cluster lend their stores to the layouts of a host.
 //!
-//! Each group restores and follows its own partitions there. When its leader's standby has the
-//! whole log, the leader *offers* these partitions, and gives the standby no further entries. A
-//! layout names one offer of each group. It uses up the standby, so all groups then restore theirs.
+//! Each group restores and follows its partitions in a standby of its own. When its leader's
+//! standby has the whole log, the leader *offers* these stores, and gives them no further entries.
+//! A layout names one offer of each group, and takes these stores. They are *kept* when it ends.
+//! If the group commits all their changes in the same term, it offers them again.
 //!
 //! ```text
-//!   Restore, Apply ──> Offer ──> Gather of group 0 ──> Done::Taken ──> Restore, Apply ...
-//!         ^──── Depose ──┘
+//!   Restore, Apply ──> Offer ──> Gather of group 0 ──> Done::Taken ──> the shards end
+//!      ^                 ^──────────── all their changes are committed ──────┤
+//!      └────────────────────────────── otherwise ────────────────────────────┘
 //! ```
+//!
+//! A node learns late that an offer was taken. So each offer names the stores that it means, and
+//! is dropped if the host has other ones.
 
 use crate::jobs::Done;
 use crate::roster::Roster;
 use crate::wire::{Layout, LayoutId};
 use ringway_shards::replication::Proposer;
 use ringway_shards::storage::archive::Archive;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The partitions of a group that shards can begin to lead. Dropping it ends the offer.
@@ -22,6 +27,8 @@ use std::sync::Arc;
 pub struct Offer {
     /// The term of the group, and the number of the offer.
     pub id: LayoutId,
+    /// The offer with which a layout has last taken the stores; `None` for those of the standby.
+    pub after: Option<LayoutId>,
     /// One for each shard.
     pub proposers: Vec<Proposer>,
     /// The files of the group.
@@ -41,39 +48,42 @@ pub struct Gathering {
     pub roster: Roster,
 }
 
-impl Gathering {
-    /// Returns the partitions that other hosts lead.
-    pub fn foreign_partitions(&self) -> impl Iterator<Item = u16> {
-        let own = BTreeSet::from_iter(self.layout.groups_of(self.here).map(|(group, _)| group));
-        let all = (0..).zip(&self.layout.groups);
-        all.filter(move |(_, group)| !own.contains(group)).map(|(partition, _)| partition)
-    }
-}
-
-/// What the groups have in the standby.
+/// Which stores the groups have on this host, and which of them they offer.
 #[derive(Debug, Default)]
 pub struct Offers {
-    restored: BTreeSet<u8>,
+    stores: BTreeMap<u8, Stores>,
     open: BTreeMap<u8, Offer>,
-    /// The files from which the shards that lead read.
-    used: Vec<Arc<Archive>>,
+    /// The groups of the current layout, with the files from which its shards read.
+    used: BTreeMap<u8, Arc<Archive>>,
+}
+
+#[derive(Debug)]
+enum Stores {
+    Standby,
+    /// A layout has taken them with this offer. They may have pinned payloads in the archive.
+    Taken(LayoutId, Arc<Archive>),
 }
 
 impl Offers {
-    /// Notes that the standby has the checkpoint of a group.
+    /// Notes that a standby replaces the stores of a group.
     pub fn note_restored(&mut self, group: u8) {
-        self.restored.insert(group);
+        self.close(group);
+        self.stores.insert(group, Stores::Standby);
     }
 
-    /// Returns false if the orders of a group are for a standby that is used up. Its node is about
-    /// to learn that.
+    /// Returns false if the orders of a group are for a standby that a layout has taken. Its node
+    /// is about to learn that.
     pub fn is_restored(&self, group: u8) -> bool {
-        self.restored.contains(&group)
+        matches!(self.stores.get(&group), Some(Stores::Standby))
     }
 
-    /// Keeps an offer for the next layout.
+    /// Keeps an offer for the next layout, if the host has the stores that it means.
     pub fn add(&mut self, group: u8, offer: Offer) {
-        if self.is_restored(group) {
+        let fits = self.stores.get(&group).is_some_and(|stores| match stores {
+            Stores::Standby => offer.after.is_none(),
+            Stores::Taken(id, _) => offer.after == Some(*id),
+        });
+        if fits {
             self.open.insert(group, offer);
         }
     }
@@ -83,31 +93,43 @@ impl Offers {
         self.open.remove(&group);
     }
 
-    /// Notes that the host does not store a group any more. Returns true if the standby has it.
-    pub fn close(&mut self, group: u8) -> bool {
+    /// Notes that the stores of a group are dropped, at the latest when their layout ends.
+    pub fn close(&mut self, group: u8) {
         self.withdraw(group);
-        self.restored.remove(&group)
+        if let Some(Stores::Taken(_, archive)) = self.stores.remove(&group)
+            && !self.used.contains_key(&group)
+        {
+            archive.unpin_all();
+        }
     }
 
-    /// Gives the proposers of a layout the offers that it names for this host, and uses up the
-    /// standby. Returns what the node of each group has to know, or `None` if an offer has ended.
+    /// Gives the proposers of a layout the offers that it names for this host. Returns these groups
+    /// with what their nodes have to know, or `None` if an offer has ended.
     pub fn take(&mut self, gathering: &mut Gathering) -> Option<Vec<(u8, Done)>> {
+        assert!(self.used.is_empty(), "the last layout has returned its stores");
         let own = BTreeMap::from_iter(gathering.layout.groups_of(gathering.here));
-        let is_open = |(group, id)| self.open.get(group).is_some_and(|it| &it.id == id);
-        own.iter().all(is_open).then(|| self.restored.clear())?;
-        for (group, Offer { proposers, archive, .. }) in std::mem::take(&mut self.open) {
-            if own.contains_key(&group) {
-                let pairs = gathering.proposers.iter_mut().zip(proposers);
-                pairs.for_each(|(whole, part)| whole.add_group(group, part, archive.clone()));
-                self.used.push(archive);
+        if !own.iter().all(|(group, id)| self.open.get(group).is_some_and(|it| it.id == *id)) {
+            return None;
+        }
+        for (group, offer) in self.open.extract_if(.., |group, _| own.contains_key(group)) {
+            let Offer { id, proposers, archive, .. } = offer;
+            let pairs = gathering.proposers.iter_mut().zip(proposers);
+            pairs.for_each(|(whole, part)| whole.add_group(group, part, archive.clone()));
+            self.stores.insert(group, Stores::Taken(id, archive.clone()));
+            self.used.insert(group, archive);
+        }
+        Some(own.into_iter().map(|(group, id)| (group, Done::Taken(id))).collect())
+    }
+
+    /// Notes that the current layout has ended. Returns the groups whose stores are kept.
+    pub fn note_deposed(&mut self) -> Vec<u8> {
+        let mut kept = Vec::new();
+        for (group, archive) in std::mem::take(&mut self.used) {
+            match self.stores.get(&group) {
+                Some(Stores::Taken(..)) => kept.push(group),
+                _ => archive.unpin_all(),
             }
         }
-        let groups = 1..=gathering.layout.leads.len() as u8;
-        Some(groups.map(|group| (group, Done::Taken(own.get(&group).copied()))).collect())
-    }
-
-    /// Notes that the shards which have used offers have ended.
-    pub fn note_deposed(&mut self) {
-        self.used.drain(..).for_each(|archive| archive.unpin_all());
+        kept
     }
 }

@@ -91,8 +91,9 @@ impl SessionOwner {
 
     /// Lets the future end the connection after the requests that are under way. Returns false if
     /// it knows that already.
-    pub(crate) fn part(&self) -> bool {
+    pub(crate) fn part(&self, with_layout: bool) -> bool {
         let mut requests = self.0.requests.borrow_mut();
+        requests.ends_with_layout |= with_layout;
         requests.ending.take().into_iter().for_each(Waker::wake);
         self.0.call();
         !std::mem::replace(&mut requests.is_parting, true)
@@ -105,6 +106,11 @@ impl SessionOwner {
     /// Refuses the requests whose waits the shards have dropped. No other may be unanswered.
     pub(crate) fn refuse_dropped(&self) {
         self.0.requests.borrow_mut().refuse(|_, _| Some(PARTING));
+    }
+
+    /// Ends the takes that have no reply, because none will come.
+    pub(crate) fn end_takes(&self) {
+        self.0.requests.borrow_mut().refuse(|_, queue| (queue.0 != 0).then_some(PARTING));
     }
 
     /// Returns true if the last response has messages, and the peer has ended without confirming

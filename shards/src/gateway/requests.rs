@@ -6,6 +6,7 @@ use crate::origin::{Identity, UserId};
 use crate::users::Visit;
 use bytes::Bytes;
 use ringway_protocol::frame::{self, Frame, HEADER_BYTES, Header, REPLY};
+use ringway_protocol::reply::delivery_prefix;
 use ringway_protocol::{Code, Kind, LeaseId, QueueId, Rejection, Reply};
 use std::future::Future;
 use std::pin::Pin;
@@ -17,6 +18,15 @@ pub(super) const ENDED: Rejection = Rejection::new(Code::Draining, "the connecti
 /// The refusal of takes and waits whose connection is about to end.
 pub(crate) const PARTING: Rejection =
     Rejection::new(Code::Draining, "the server ends this connection: ask again on a new one");
+
+/// Returns the reply to a take that has found no message.
+fn empty_delivery(request: u32) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    frame::write(&mut bytes, Header::reply(Kind::Take, Code::Ok, 0, request), |out| {
+        delivery_prefix(out, (LeaseId::NONE, 0), (0, 0), std::iter::empty());
+    });
+    bytes
+}
 
 /// Returns a reply that never reaches a socket, so it can have any code, whatever its request is.
 fn refusal_of(stream: u32, request: u32, why: Rejection) -> Vec<u8> {
@@ -60,6 +70,8 @@ pub(crate) struct Requests {
     pub cancelled: Vec<u32>,
     /// Whether the connection ends after the requests that are under way. It gets no more messages.
     pub is_parting: bool,
+    /// Whether it ends with the layout of a cluster. Its waiting takes are answered empty then.
+    pub ends_with_layout: bool,
     /// Frames that the shard has not handled yet.
     pub asked: Frames,
     /// Bytes of replies that were dropped since the shard last handled this session.
@@ -202,18 +214,33 @@ impl Requests {
             Slot::Refused(queue, why) => {
                 *slot = Slot::Abandoned(queue);
                 self.cancelled.push(number);
-                Poll::Ready(Err(why))
+                Poll::Ready(self.unanswered(number, queue, why))
             }
             Slot::Waiting(queue, _) => {
                 if let Some(why) = self.ended {
                     *slot = Slot::Abandoned(queue);
-                    return Poll::Ready(Err(why));
+                    return Poll::Ready(self.unanswered(number, queue, why));
                 }
                 *slot = Slot::Waiting(queue, Some(context.waker().clone()));
                 Poll::Pending
             }
             Slot::Free | Slot::Abandoned(_) => unreachable!("only its future ends a request"),
         }
+    }
+
+    /// Returns the outcome of a request that ends without its reply.
+    fn unanswered(
+        &mut self,
+        number: u32,
+        queue: QueueId,
+        why: Rejection,
+    ) -> Result<(QueueId, Vec<u8>), Rejection> {
+        if !self.ends_with_layout || queue.0 == 0 || why.code != Code::Draining {
+            return Err(why);
+        }
+        let frame = empty_delivery(number);
+        self.unowed += frame.len();
+        Ok((QueueId(0), frame))
     }
 
     /// Notes that the future no longer waits. If the reply contains a lease, its messages return to

@@ -19,6 +19,7 @@ pub mod listeners;
 pub mod loan;
 pub mod memory_use;
 pub mod names;
+pub(crate) mod parcel;
 mod parked;
 mod plain;
 pub mod probe;

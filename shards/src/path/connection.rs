@@ -10,7 +10,9 @@ use std::net::IpAddr;
 use std::num::NonZeroU64;
 
 use ringway_protocol::frame::REPLY;
-use ringway_protocol::{Code, HEADER_BYTES, Header, Kind, QueueId, Rejection, frame, reply};
+use ringway_protocol::{
+    Code, HEADER_BYTES, Header, Kind, LeaseId, QueueId, Rejection, frame, reply,
+};
 
 use super::decode::{Flow, Inbox};
 use super::dispatch::{Dispatcher, Served};
@@ -425,6 +427,14 @@ impl<S> Connection<S> {
             frames(replies).for_each(|(header, body)| trail.hear(gate, header, body));
             self.trail.take_if(|trail| trail.is_empty());
         }
+    }
+
+    /// Returns the leases in the replies whose send has not begun.
+    pub(crate) fn unsent_leases(&self) -> impl Iterator<Item = LeaseId> {
+        let unsent = self.held.iter().map(|(_, replies)| replies).chain([&self.outbox]);
+        let delivers = |it: &Header| it.kind == Kind::Take as u8 | REPLY && it.code == 0;
+        let deliveries = unsent.flat_map(frames).filter(move |(header, _)| delivers(header));
+        deliveries.filter_map(|(_, body)| Some(LeaseId(u64::from_le_bytes(*body.first_chunk()?))))
     }
 
     /// Returns true if no request of a session can get a reply any more.

@@ -344,6 +344,20 @@ impl<S> Handoffs<S> {
         self.unsent || self.committing.is_some_and(|position| position <= committed)
     }
 
+    /// Returns the leases in the replies that have not been sent.
+    pub(crate) fn unsent_leases(&self) -> Vec<LeaseId> {
+        let mut leases = Vec::new();
+        for link in self.links.iter().flatten() {
+            for mut rest in [&link.committing.0[..], &link.replies[..]] {
+                while let Some((entry, after)) = first_entry(rest) {
+                    leases.extend(entry.all_delivered().map(|(_, lease)| lease));
+                    rest = after;
+                }
+            }
+        }
+        leases
+    }
+
     /// Returns true if anything has arrived from another shard.
     #[inline]
     pub fn has_arrivals(&self) -> bool {

@@ -1,12 +1,14 @@
 //! The one task of a shard's executor: turn, spin for a while, sleep.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use rtrb::Consumer;
 
 use super::data::ShardData;
-use super::standby::Feed;
+use super::group_stores::GroupStores;
+use super::standby::{Feed, Lead};
 use crate::gateway::Gateway;
 use crate::lane::Command;
 use crate::machine::capabilities::Capabilities;
@@ -14,6 +16,7 @@ use crate::machine::doorbell::Doorbell;
 use crate::machine::executor::{ParkEvent, has_glommio, has_tasks_beside};
 use crate::machine::linux::{LinuxConfig, LinuxWorld, StartError};
 use crate::machine::listeners::Listener;
+use crate::machine::parcel::Parcel;
 use crate::path::handoff::Handoffs;
 use crate::queue::trials::Trial;
 use crate::shard::Restored;
@@ -43,6 +46,15 @@ pub enum Source {
     Leader(Feed),
 }
 
+/// What a shard leaves behind.
+#[derive(Debug, Default)]
+pub struct Remains {
+    /// The messages that are only in memory, by queue.
+    pub left_over: Vec<(String, u64)>,
+    /// In a cluster, the stores of each Raft group.
+    pub(super) stores: BTreeMap<u8, Parcel>,
+}
+
 /// Why a shard did not start.
 pub enum ShardStartError {
     World(StartError),
@@ -56,14 +68,14 @@ const LOOKS_AFTER_WORK: u32 = 64;
 /// Why a shard ends when it cannot wait for its doorbell.
 const DEAF: &str = "a shard that cannot hear its doorbell must end";
 
-/// Runs one shard until it stops. Returns the messages left in its queues.
+/// Runs one shard until it stops.
 ///
 /// This is the only task of the thread's executor, and nothing is borrowed over an `.await`.
 pub async fn drive(
     start: ShardStart<<LinuxWorld as World>::Socket>,
     commands: Consumer<Command>,
     ready: SyncSender<Result<Restored, ShardStartError>>,
-) -> Vec<(String, u64)> {
+) -> Remains {
     let number = start.config.shard;
     let doorbell = start.doorbells[number].clone();
     let world = LinuxWorld::new(&start.linux, number, start.doorbells, start.listeners);
@@ -80,12 +92,12 @@ pub async fn drive(
     shard.listen_to(commands);
     start.gateway.iter().for_each(|gateway| shard.open_gateway(&**gateway));
     let Some(mut shard) = restore(shard, start.source, start.gateway.as_deref(), &ready) else {
-        return Vec::new();
+        return Remains::default();
     };
     loop {
         let turn = shard.turn();
         if shard.life() == Life::Stopped {
-            break shard.stores().left_over();
+            break end(shard);
         }
         // The threads that write and read for the shard may need its CPU.
         let waits = shard.waits_for_disk() || shard.world().waits_for_readers();
@@ -100,6 +112,17 @@ pub async fn drive(
         }
         event.yield_if_due(shard.now_ns()).await.expect(DEAF);
     }
+}
+
+fn end(mut shard: Shard<LinuxWorld>) -> Remains {
+    let left_over = shard.stores().left_over();
+    if shard.proposer.is_none() {
+        return Remains { left_over, ..Remains::default() };
+    }
+    shard.answer_last_takes();
+    shard.retire();
+    let bundles = shard.into_bundles().into_iter();
+    Remains { left_over, stores: bundles.map(|(group, it)| (group, Parcel::new(it))).collect() }
 }
 
 /// Brings the queues of a shard into their last state. Returns `None` if it must not serve, for
@@ -125,10 +148,13 @@ fn restore(
             ready.send(Ok(Restored::default())).ok()?;
             let restored = shard.follow_for(&feed.archive, &feed.sections, feed.created_ms);
             ready.send(Ok(restored)).ok()?;
-            let (begin, shift_ns, place) = feed.begin.recv().ok()?;
+            let Lead { begin, shift_ns, place, stores } = feed.begin.recv().ok()?;
             shard.world().shift_clock(shift_ns);
             if let Some(place) = place {
-                shard = shard.moved_to(place);
+                let of_other_hosts;
+                (shard, of_other_hosts) = shard.moved_to(place);
+                GroupStores::of(vec![Parcel::new(of_other_hosts)]).discard();
+                shard.unpack(stores.into_iter().map(Parcel::open));
                 gateway.into_iter().for_each(|gateway| shard.open_gateway(gateway));
             }
             shard.begin_to_serve(begin);
@@ -138,12 +164,9 @@ fn restore(
     Some(shard)
 }
 
-fn refuse(
-    ready: &SyncSender<Result<Restored, ShardStartError>>,
-    why: ShardStartError,
-) -> Vec<(String, u64)> {
+fn refuse(ready: &SyncSender<Result<Restored, ShardStartError>>, why: ShardStartError) -> Remains {
     let _ = ready.send(Err(why));
-    Vec::new()
+    Remains::default()
 }
 
 /// Checks for work for a while. Returns true as soon as there is some.

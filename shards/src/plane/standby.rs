@@ -1,6 +1,8 @@
 //! The shards of a host that follows the leader of a cluster. They apply its changes without
 //! keeping payloads, as a start
 //! applies those of a data directory, and become a [`Plane`] if this host has to lead.
+//!
+//! In a split cluster they stay empty, and get the [`GroupStores`] of a layout when it begins.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
@@ -8,21 +10,28 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 use bytes::Bytes;
 
 use super::drive::Source;
-use super::{Plane, PlaneConfig, Ports, StartError, Starting, first_id_number};
+use super::{GroupStores, Plane, PlaneConfig, Ports, StartError, Starting, first_id_number};
 use crate::machine::linux::LinuxSocket;
+use crate::machine::parcel::Parcel;
 use crate::queue::partitions::Partitions;
 use crate::remote::{self, Hosts, Place, Remote};
 use crate::replication::Proposer;
 use crate::shard::{Begin, Destination, Known, Restored};
 use crate::storage::archive::Archive;
-use crate::storage::replicated::FORGET;
 
 /// Changes with their partitions.
 pub type Sections = Vec<(u16, Bytes)>;
 
-/// What a shard needs to lead, with the shift of its clock. It gets another place if other hosts
-/// lead partitions too.
-type Lead = (Begin, i64, Option<Place<LinuxSocket>>);
+/// What a shard needs to lead.
+pub struct Lead {
+    pub begin: Begin,
+    /// The shift of its clock.
+    pub shift_ns: i64,
+    /// Its place, if other hosts lead partitions too or the cluster is split.
+    pub place: Option<Place<LinuxSocket>>,
+    /// Its stores, if the cluster is split.
+    pub(super) stores: Vec<Parcel>,
+}
 
 /// Shards that apply changes and serve no clients. Dropping it stops them.
 pub struct Standby {
@@ -30,6 +39,7 @@ pub struct Standby {
     feeds: Vec<SyncSender<Sections>>,
     begins: Vec<Sender<Lead>>,
     starting: Starting,
+    groups: Vec<GroupStores>,
     archive: Arc<Archive>,
 }
 
@@ -56,7 +66,8 @@ impl Standby {
         (archive, created_ms): (Arc<Archive>, u64),
     ) -> Result<Self, StartError> {
         let starting = Starting::new(config, &ports)?;
-        let mut standby = Self { feeds: Vec::new(), begins: Vec::new(), starting, archive };
+        let mut standby =
+            Self { feeds: Vec::new(), begins: Vec::new(), starting, groups: Vec::new(), archive };
         standby.starting.start_shards(config, ports, || {
             let ((feed, sections), (to, begin)) = (sync_channel(1), channel());
             standby.feeds.push(feed);
@@ -71,8 +82,7 @@ impl Standby {
     pub fn apply(&self, sections: Sections) {
         let mut by_shard = vec![Vec::new(); self.feeds.len()];
         for section in sections {
-            by_shard[self.starting.plane.partitions.shard((section.0 & !FORGET).into())]
-                .push(section);
+            by_shard[self.starting.plane.partitions.shard(section.0.into())].push(section);
         }
         for (feed, sections) in self.feeds.iter().zip(by_shard).filter(|(_, it)| !it.is_empty()) {
             // A shard ends before its feed only by a panic, which ends the process.
@@ -80,9 +90,9 @@ impl Standby {
         }
     }
 
-    /// Lets the shards drop the queues of some partitions.
-    pub fn forget(&self, partitions: impl Iterator<Item = u16>) {
-        self.apply(partitions.map(|partition| (partition | FORGET, Bytes::new())).collect());
+    /// Adds the stores of a Raft group that the shards will lead.
+    pub fn add_group(&mut self, stores: GroupStores) {
+        self.groups.push(stores);
     }
 
     /// Returns the number of partitions.
@@ -138,13 +148,15 @@ impl Standby {
             plane.stats = all.0[0].stats.clone();
             (places, remotes) = (all.0.into_iter(), all.1);
         }
-        for ((begin, shard), proposer) in self.begins.iter().zip(&plane.shards).zip(proposers) {
+        let mut groups = Vec::from_iter(self.groups.into_iter().map(|it| it.parcels.into_iter()));
+        for ((to, shard), proposer) in self.begins.iter().zip(&plane.shards).zip(proposers) {
             proposer.wake_with(shard.doorbell.clone());
             let destination =
                 Destination::Cluster { proposer, first_id_number, archive: self.archive.clone() };
+            let begin = Begin { destination, known: known.clone() };
+            let stores = groups.iter_mut().filter_map(Iterator::next).collect();
             // A shard that has ended meanwhile is reported when its thread is joined.
-            let _ =
-                begin.send((Begin { destination, known: known.clone() }, shift_ns, places.next()));
+            let _ = to.send(Lead { begin, shift_ns, place: places.next(), stores });
         }
         (plane, remotes)
     }

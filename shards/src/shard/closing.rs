@@ -82,7 +82,9 @@ impl<W: World> Shard<W> {
     /// Ends a connection on purpose, after the replies to its requests that are under way.
     fn part(&mut self, slot: u32) {
         let Some(connection) = self.connections.at(slot) else { return };
-        match connection.session.as_ref().filter(|_| connection.is_served()).map(|it| it.part()) {
+        let with_layout = self.proposer.is_some() && self.life >= Life::Stopping;
+        let session = connection.session.as_ref().filter(|_| connection.is_served());
+        match session.map(|session| session.part(with_layout)) {
             None => self.turn_away(slot, DRAINING),
             Some(true) => {
                 self.watch(slot, Watch::Refusal, LINGER_NS);

@@ -16,7 +16,7 @@ use crate::path::dispatch::Reception;
 use crate::path::operations::among::{Change, Part};
 use crate::path::perform::Performer;
 use crate::queue::ids::NS_PER_NUMBER;
-use crate::queue::stores::Stores;
+use crate::queue::stores::{Bundle, Stores};
 use crate::queue::{GroupsOfPart, Now, Store};
 use crate::remote::Place;
 use crate::replication::Proposer;
@@ -25,7 +25,7 @@ use crate::storage::archive::{Archive, Shortage};
 use crate::storage::loader::Loader;
 use crate::storage::log::Log;
 use crate::storage::recovery::{Progress, recover};
-use crate::storage::replicated::{FORGET, add_section};
+use crate::storage::replicated::add_section;
 use crate::world::{Purpose, World};
 
 const FULL: Rejection = Rejection::new(
@@ -198,7 +198,7 @@ impl<W: World> Shard<W> {
     }
 
     /// Applies the changes of a cluster's log, each with its partition, and keeps no payloads. The
-    /// queues were created at `created_ms`. A partition with the flag [`FORGET`] loses its queues.
+    /// queues were created at `created_ms`.
     pub fn follow(
         &mut self,
         sections: impl Iterator<Item = (u16, Bytes)>,
@@ -219,26 +219,19 @@ impl<W: World> Shard<W> {
         created_ms: u64,
     ) -> Restored {
         self.performer.stores.iter_mut().for_each(Store::stand_by);
-        let (mut tidies_ns, mut bytes, mut was_busy) = (None::<u64>, 0, false);
+        let mut tidying = Tidying::default();
         loop {
-            let left = tidies_ns.map(|at_ns| at_ns.saturating_sub(self.world.now_ns()));
-            match sections.recv_timeout(left.map_or(Duration::MAX, Duration::from_nanos)) {
+            match sections.recv_timeout(tidying.pause(self.world.now_ns())) {
                 Ok(new) => {
-                    bytes += new.iter().map(|(_, changes)| changes.len() as u64).sum::<u64>();
+                    tidying.note(&new, self.world.now_ns());
                     self.apply_sections(Some(archive), new.into_iter());
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return self.restored(created_ms),
             }
-            let now_ns = self.world.now_ns();
-            if now_ns >= *tidies_ns.get_or_insert(now_ns + TIDY_NS) {
-                let stores = self.performer.stores.iter_mut();
-                let has_freed = stores.map(Store::tidy_following).sum::<u64>() > RELEASED_BYTES_MIN;
-                let is_busy = std::mem::take(&mut bytes) > QUIET_BYTES_MAX;
-                if std::mem::replace(&mut was_busy, is_busy) && !is_busy || has_freed {
-                    self.world.release_free_memory();
-                }
-                tidies_ns = is_busy.then_some(now_ns + TIDY_NS);
+            let tidy = || self.performer.stores.iter_mut().map(Store::tidy_following).sum();
+            if tidying.run_if_due(self.world.now_ns(), tidy) {
+                self.world.release_free_memory();
             }
         }
     }
@@ -249,10 +242,6 @@ impl<W: World> Shard<W> {
         sections: impl Iterator<Item = (u16, Bytes)>,
     ) {
         for (partition, changes) in sections {
-            if partition & FORGET != 0 {
-                self.forget_partition((partition & !FORGET).into());
-                continue;
-            }
             let store = self.performer.stores.at(partition.into());
             store.apply(&changes).expect("the leader has made these changes to the same state");
             store.follow_accounts();
@@ -260,44 +249,15 @@ impl<W: World> Shard<W> {
         }
     }
 
-    fn forget_partition(&mut self, partition: usize) {
-        let store = self.performer.stores.renew(partition, self.config.of_stores());
-        store.stand_by();
-        store.set_message_bytes_max(self.config.message_bytes_max);
-        self.config.quotas.iter().for_each(|quotas| store.set_quotas(quotas.clone()));
-    }
-
     /// Summarizes the changes that this shard has applied, for the start of all shards.
-    fn restored(&mut self, created_ms: u64) -> Restored {
-        let stores = &self.performer.stores;
-        let time = stores.iter().map(Store::time).max_by_key(|time| time.ns).unwrap_or_default();
-        let mut known = Known { id_number: self.config.first_id_number, ..Known::default() };
-        for store in stores.iter() {
-            known.used.extend(store.used_partition());
-            let mut parts = store.further_parts();
-            for (queue, all) in store.all_known_to_plane() {
-                for (pattern, number) in &all.patterns {
-                    let change = Change::Bind { number: *number, queue, pattern };
-                    known.changes.push(change.encode());
-                }
-                if let Some((order, parts_of_queue)) = &all.spread {
-                    let ids = parts_of_queue.iter().flat_map(|part| part.to_le_bytes());
-                    let ids: Vec<u8> = ids.collect();
-                    known.changes.push(Change::Spread { order: *order, parts: &ids }.encode());
-                    parts.push(queue);
-                }
-            }
-            let facts =
-                |it| Some((it, (store.groups_of_part(it).ok()?, Part::describe(store, it).ok()?)));
-            known.parts.extend(parts.into_iter().filter_map(facts));
-        }
+    pub fn restored(&mut self, created_ms: u64) -> Restored {
         self.performer.data_created_ms = Some(created_ms);
-        Restored { last: Vec::new(), known, time_ns: time.ns, wall_ms: time.wall_ms }
+        Restored::of(self.performer.stores.iter(), self.config.first_id_number)
     }
 
     /// Turns the shard into a shard of a plane that spans several hosts. It keeps the queues of the
-    /// partitions that it runs in that plane, and has no gateway yet.
-    pub(crate) fn moved_to(self, place: Place<W::Socket>) -> Self {
+    /// partitions that it runs in that plane, and has no gateway yet. Also returns the other ones.
+    pub(crate) fn moved_to(self, place: Place<W::Socket>) -> (Self, Bundle) {
         let Self { world, config, performer, lanes, .. } = self;
         let Place { partitions, addresses, handoffs, stats } = place;
         let (before, number) = (config.shard, handoffs.local().start + config.shard);
@@ -305,9 +265,9 @@ impl<W: World> Shard<W> {
         let reception = Reception { addresses, ..config.reception };
         let config = ShardConfig { shard: number, partitions, reception, ..config };
         let mut shard = Self::new(config, world, handoffs, stats);
-        shard.performer.stores.adopt(number, (performer.stores, before));
+        let rest = shard.performer.stores.adopt(number, (performer.stores, before));
         (shard.lanes, shard.performer.data_created_ms) = (lanes, performer.data_created_ms);
-        shard
+        (shard, rest)
     }
 
     /// Begins to serve the restored queues, and stores their changes.
@@ -341,7 +301,11 @@ impl<W: World> Shard<W> {
         let last = self.performer.stores.iter().map(Store::time).max_by_key(|time| time.ns);
         self.performer.stores.iter_mut().for_each(|store| {
             store.tell_time(now);
-            store.lead();
+            if store.has_served() {
+                store.lead_again()
+            } else {
+                store.lead()
+            }
             store.count_all_as_used(now);
             store.continue_ids_at(number);
         });
@@ -365,6 +329,38 @@ impl<W: World> Shard<W> {
     }
 }
 
+/// Decides when stores that follow give back spare memory: some time after a change.
+#[derive(Debug, Default)]
+pub(crate) struct Tidying {
+    due_ns: Option<u64>,
+    /// The bytes of the changes since the last time.
+    bytes: u64,
+    was_busy: bool,
+}
+
+impl Tidying {
+    pub fn note(&mut self, sections: &[(u16, Bytes)], now_ns: u64) {
+        self.bytes += sections.iter().map(|(_, changes)| changes.len() as u64).sum::<u64>();
+        self.due_ns.get_or_insert(now_ns + TIDY_NS);
+    }
+
+    /// Returns the time until it is due.
+    pub fn pause(&self, now_ns: u64) -> Duration {
+        self.due_ns.map_or(Duration::MAX, |ns| Duration::from_nanos(ns.saturating_sub(now_ns)))
+    }
+
+    /// `tidy` returns the freed bytes. Returns true if the allocator should release free memory.
+    pub fn run_if_due(&mut self, now_ns: u64, tidy: impl FnOnce() -> u64) -> bool {
+        if self.due_ns.is_none_or(|due_ns| now_ns < due_ns) {
+            return false;
+        }
+        let has_freed = tidy() > RELEASED_BYTES_MIN;
+        let is_busy = std::mem::take(&mut self.bytes) > QUIET_BYTES_MAX;
+        self.due_ns = is_busy.then_some(now_ns + TIDY_NS);
+        std::mem::replace(&mut self.was_busy, is_busy) && !is_busy || has_freed
+    }
+}
+
 /// The summary of a shard's restored queues.
 #[derive(Debug, Default)]
 pub struct Restored {
@@ -379,6 +375,32 @@ pub struct Restored {
 }
 
 impl Restored {
+    /// Summarizes some stores. `id_number` is that of [`Known`].
+    pub(crate) fn of<'a>(stores: impl Iterator<Item = &'a Store>, id_number: u64) -> Self {
+        let (mut known, mut time) = (Known { id_number, ..Known::default() }, Now::default());
+        for store in stores {
+            time = std::cmp::max_by_key(time, store.time(), |time| time.ns);
+            known.used.extend(store.used_partition());
+            let mut parts = store.further_parts();
+            for (queue, all) in store.all_known_to_plane() {
+                for (pattern, number) in &all.patterns {
+                    let change = Change::Bind { number: *number, queue, pattern };
+                    known.changes.push(change.encode());
+                }
+                if let Some((order, parts_of_queue)) = &all.spread {
+                    let ids = parts_of_queue.iter().flat_map(|part| part.to_le_bytes());
+                    let ids: Vec<u8> = ids.collect();
+                    known.changes.push(Change::Spread { order: *order, parts: &ids }.encode());
+                    parts.push(queue);
+                }
+            }
+            let facts =
+                |it| Some((it, (store.groups_of_part(it).ok()?, Part::describe(store, it).ok()?)));
+            known.parts.extend(parts.into_iter().filter_map(facts));
+        }
+        Self { last: Vec::new(), known, time_ns: time.ns, wall_ms: time.wall_ms }
+    }
+
     pub(crate) fn time(&self) -> Now {
         Now { ns: self.time_ns, wall_ms: self.wall_ms }
     }

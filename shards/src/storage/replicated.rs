@@ -24,10 +24,6 @@ pub const DISCARD: u16 = CLUSTER + 2;
 /// writes.
 pub const VOTE: u16 = 1 << 15;
 
-/// A flag on the partition of a section for a standby, which then drops the queues of that
-/// partition. No file has it.
-pub const FORGET: u16 = 1 << 12;
-
 const SECTION_HEADER_BYTES: usize = 6;
 
 /// Appends a section with the changes that `write` appends.

@@ -7,9 +7,10 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use ringway_client::{Batch, QueueOptions, TakeOptions};
+use ringway_protocol::Level;
 
 use super::balanced::{change_members, check_promises, lose_each_host, use_several_queues};
-use super::{Cluster, until};
+use super::{Cluster, curl, until};
 use crate::command::run;
 
 impl Cluster {
@@ -77,6 +78,58 @@ fn a_cluster_is_split_under_load_and_keeps_its_backlog_in_the_same_files() {
         });
         assert!(found == payloads(number), "{name}");
     }
+}
+
+#[test]
+fn a_healthy_host_keeps_its_queues_while_another_one_ends() {
+    // On a busy machine a healthy host can lose an election, and its stores with it.
+    for signal in ["TERM", "KILL"] {
+        assert!((0..4).any(|_| keeps_queues(signal)), "{signal}");
+    }
+}
+
+/// Ends the second host. Returns true if the third one, which has three shards, has kept its stores
+/// and has answered the waiting takes.
+fn keeps_queues(signal: &str) -> bool {
+    let cluster = Cluster::split();
+    let (client, one) =
+        (cluster.client_of(2), TakeOptions { messages_max: 1, ..Default::default() });
+    let options = QueueOptions { level: Level::Memory, lease_ms: 600_000, ..Default::default() };
+    let queues = Vec::from_iter(cluster.names(2, "kept").take(12).map(|name| {
+        let queue = client.declare(&name, Some(options)).expect("declared");
+        client.put(queue, &["leased", "ready"]).expect("put");
+        (queue, client.take(queue, &one).expect("taken"))
+    }));
+    let [own, other, native] = [(2, "own"), (1, "other"), (2, "native")].map(|(host, prefix)| {
+        let name = cluster.names(host, prefix).next().expect("there is no end");
+        (client.declare(&name, None).expect("declared"), name)
+    });
+    let url = |name: &str| format!("http://{}:7311/v1/queues/{name}", cluster.ip(2));
+    let are_empty = thread::scope(|scope| {
+        let polls = [&own.1, &other.1].map(|name| {
+            scope.spawn(move || curl(&format!("{}/take?wait_ms=20000", url(name)), &["-XPOST"]))
+        });
+        let long = TakeOptions { wait: Duration::from_secs(60), ..TakeOptions::default() };
+        let (consumer, queue) = (cluster.client_of(2), native.0);
+        let waiting = scope.spawn(move || consumer.take(queue, &long).expect("it continues"));
+        until("the takes wait", || {
+            let waits = |name: &&String| curl(&url(name), &[]).contains(r#""waiting_takes":1"#);
+            polls.iter().any(|it| it.is_finished())
+                || [&own.1, &other.1, &native.1].iter().all(waits)
+        });
+        cluster.server(1).signal(signal);
+        let led = |host| cluster.partitions(host, 2).len();
+        until("the other hosts lead everything", || led(0) + led(2) == 256);
+        until("they serve", || client.put(queue, &["late"]).is_ok());
+        assert!(!waiting.join().expect("it has ended").is_empty());
+        polls.map(|poll| poll.join().expect("it has ended")).iter().all(|it| it.contains(" 200 "))
+    });
+    are_empty
+        && queues.iter().all(|(queue, leased)| {
+            let next = client.take(*queue, &one).expect("taken");
+            next.messages().map(|it| it.record.payload).eq([b"ready"])
+                && client.ack(leased, &[leased.all()]).expect("answered").settled == 1
+        })
 }
 
 #[test]

@@ -4,10 +4,13 @@
 //! One plane serves at a time. It has the same shards in every layout, and each of them belongs to
 //! one of the layout's hosts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringway_protocol::{Level, QueueOptions};
 use ringway_shards::plane::Sections;
 use ringway_shards::queue::partitions::Absences;
+use ringway_shards::queue::{Store, StoreConfig};
 use ringway_shards::replication::Proposer;
 use ringway_shards::storage::archive::Archive;
 
@@ -43,16 +46,32 @@ pub struct Layout {
     pub groups: Vec<u8>,
     /// The groups that are not served.
     pub absences: Absences,
+    /// For each other group, a number that names the restore from which its stores come. If the
+    /// last shards had the same number, their stores are kept.
+    pub restores: BTreeMap<u8, u64>,
     /// One for each shard.
     pub leads: Vec<Lead>,
 }
 
 /// What a shard gets from its host.
 pub struct Lead {
-    /// The changes of all partitions, as the standby of this host has got them.
+    /// The changes of all partitions, as the standby has got them. For kept stores, their log.
     pub sections: Sections,
     /// Passes the changes of the shard to the host's node.
     pub proposer: Proposer,
     /// The files of the host.
     pub archive: Arc<Archive>,
+}
+
+/// Panics unless a kept store equals a replay of its log. Returns that replay.
+pub fn check_kept(store: &Store, partition: usize, log: &Sections, seed: u64) -> Store {
+    let defaults = QueueOptions { level: Level::Replicated, ..QueueOptions::default() };
+    let config = StoreConfig::for_checkpoints(defaults, seed);
+    let mut replay = Store::new(StoreConfig { partition: partition as u8, ..config });
+    replay.keep_outlines();
+    for (_, changes) in log.iter().filter(|it| usize::from(it.0) == partition) {
+        replay.apply(changes).expect("the changes fit");
+    }
+    store.check_replay(&replay);
+    replay
 }

@@ -20,13 +20,14 @@ use ringway_shards::path::handoff::Handoffs;
 use ringway_shards::queue::Quotas;
 use ringway_shards::queue::ids::{FIRST_NUMBER, NS_PER_NUMBER};
 use ringway_shards::queue::partitions::Partitions;
+use ringway_shards::queue::stores::Bundle;
 use ringway_shards::shard::{Begin, Destination, Known, Life, Shard, ShardConfig, Turn};
 use ringway_shards::shedding::Budget;
 use ringway_shards::stats::ShardStats;
 use ringway_shards::users::{Permissions, Registry, Scope, User, hash};
 
 use crate::canary::Canary;
-use crate::cluster::{Cluster, Lead};
+use crate::cluster::{Cluster, Layout, Lead, check_kept};
 use crate::network::Network;
 use crate::world::SimWorld;
 pub use data::Data;
@@ -48,8 +49,20 @@ pub struct ShardsUnderTest {
     network: Rc<RefCell<Network>>,
     partitions: Partitions,
     storage: Storage,
+    /// In a split cluster, the stores of each group that has been served.
+    kept: BTreeMap<u8, Kept>,
+    /// The last figures of the stores that were dropped.
+    gone: Vec<Event>,
     /// Whether invariants are checked after each step that has done something.
     pub is_checked: bool,
+}
+
+/// The stores of a Raft group. Only the number of their restore is here while they serve.
+#[derive(Default)]
+struct Kept {
+    restore: u64,
+    by_shard: BTreeMap<usize, Bundle>,
+    gone: Vec<Event>,
 }
 
 /// Where the shards store their changes.
@@ -66,20 +79,40 @@ impl ShardsUnderTest {
     /// Shards in a network that has one listener for each of them and a shared one after those.
     pub fn new(network: &Rc<RefCell<Network>>, partitions: Partitions, storage: Storage) -> Self {
         let (shards, network) = (Vec::new(), network.clone());
-        let mut under_test = Self { shards, network, partitions, storage, is_checked: false };
+        let (kept, gone) = Default::default();
+        let mut under_test =
+            Self { shards, network, partitions, storage, kept, gone, is_checked: false };
         under_test.start();
         under_test
     }
 
     /// Ends all shards at once, and starts them again with what they have stored. Without power,
-    /// the host has failed too.
-    pub fn restart(&mut self, has_power: bool) {
-        self.end_shards();
+    /// the host has failed too. Returns the figures of the stores that begin to count again.
+    pub fn restart(&mut self, has_power: bool) -> Vec<Event> {
+        if self.partitions.is_split() {
+            self.keep_stores();
+        } else {
+            self.gone = self.count_gone().into_iter().map(|(_, event)| event).collect();
+            self.end_shards();
+        }
         let canary = self.network.borrow().canary();
         if let (Some(canary), Storage::Data(data)) = (canary, &self.storage) {
             canary.tamper_with_files(data.path(), has_power);
         }
         self.start();
+        std::mem::take(&mut self.gone)
+    }
+
+    fn keep_stores(&mut self) {
+        self.shards.iter_mut().for_each(Shard::retire);
+        for (group, event) in self.count_gone() {
+            self.kept.entry(group).or_default().gone.push(event);
+        }
+        for (number, shard) in self.shards.drain(..).enumerate() {
+            for (group, bundle) in shard.into_bundles() {
+                self.kept.entry(group).or_default().by_shard.insert(number, bundle);
+            }
+        }
     }
 
     /// Drops the shards, and compares their accounts with the memory that this frees.
@@ -91,8 +124,8 @@ impl ShardsUnderTest {
             .for_each(|(it, weigh)| it.check_memory(**weigh));
     }
 
-    /// How many messages of each group have gone without being taken.
-    pub fn gone(&mut self) -> Vec<Event> {
+    /// How many messages of each group have gone without being taken, by Raft group.
+    fn count_gone(&mut self) -> Vec<(u8, Event)> {
         let (mut wholes, mut all) = (BTreeMap::new(), Vec::new());
         for shard in &mut self.shards {
             for store in shard.stores().iter() {
@@ -127,7 +160,8 @@ impl ShardsUnderTest {
             expired,
             at_end: false,
         };
-        all.into_iter().map(event).collect()
+        let group = |queue| self.partitions.group(QueueId(queue).partition());
+        all.into_iter().map(|it| (group(it.0), event(it))).collect()
     }
 
     /// The figures of each group of each queue, without the position of its cursor.
@@ -222,15 +256,29 @@ impl ShardsUnderTest {
             let restored = data.restore(&mut self.shards, (self.partitions, faults));
             restored.expect("what was stored is intact");
         }
-        layout.into_iter().for_each(|layout| self.lead(layout.leads));
+        layout.into_iter().for_each(|layout| self.lead(layout));
     }
 
-    /// Lets each shard apply the log of its host, and then serve.
-    fn lead(&mut self, leads: Vec<Lead>) {
-        let partitions = self.partitions;
+    /// Lets each shard take its kept stores or apply the log of its host, and then serve.
+    fn lead(&mut self, Layout { leads, restores, seed, .. }: Layout) {
+        let (partitions, mut kept) = (self.partitions, BTreeMap::new());
+        for (group, restore) in restores {
+            match self.kept.insert(group, Kept { restore, ..Kept::default() }) {
+                Some(last) if last.restore == restore => _ = kept.insert(group, last.by_shard),
+                last => self.gone.extend(last.into_iter().flat_map(|last| last.gone)),
+            }
+        }
         let follow = |(number, (shard, lead)): (usize, (&mut Shard<SimWorld>, &Lead))| {
-            let own = lead.sections.iter().filter(|it| partitions.shard(it.0.into()) == number);
-            shard.follow(own.cloned(), 0)
+            let follows =
+                |it| partitions.shard(it) == number && !kept.contains_key(&partitions.group(it));
+            shard.follow(lead.sections.iter().filter(|it| follows(it.0.into())).cloned(), 0);
+            let bundles = Vec::from_iter(kept.values_mut().filter_map(|it| it.remove(&number)));
+            for (partition, store) in bundles.iter().flat_map(Bundle::iter) {
+                check_kept(store, partition, &lead.sections, seed);
+                self.network.borrow_mut().count("kept stores");
+            }
+            shard.unpack(bundles);
+            shard.restored(0)
         };
         let mut restored: Vec<_> =
             self.shards.iter_mut().zip(&leads).enumerate().map(follow).collect();

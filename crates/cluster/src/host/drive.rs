@@ -89,9 +89,9 @@ impl Driver {
         })
     }
 
-    /// Runs the node of a further group until it is closed, and returns its partitions. When the
-    /// process stops, others may need its vote up to the end.
-    pub fn run_group(mut self, mut group: Group) -> io::Result<Vec<u16>> {
+    /// Runs the node of a further group until it is closed. When the process stops,
+    /// others may need its vote up to the end.
+    pub fn run_group(mut self, mut group: Group) -> io::Result<()> {
         let runtime = runtime()?;
         runtime.block_on(async {
             let (mut ticked_at, mut due) = (Instant::now(), 1);
@@ -115,7 +115,7 @@ impl Driver {
             .await;
         });
         runtime.shutdown_background();
-        Ok(group.node().partitions())
+        Ok(())
     }
 
     fn turn(

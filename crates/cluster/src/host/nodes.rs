@@ -59,11 +59,11 @@ impl Nodes {
             let (workers, threads) = start_workers(&config.archive, &events)?;
             let (node, network) =
                 (Group::open(config)?, Network::new(credentials, (group, events), 0));
-            let partitions =
-                Driver { inbox, local, nodes, workers, orders, network }.run_group(node)?;
+
+            Driver { inbox, local, nodes, workers, orders, network }.run_group(node)?;
             // A worker that fails ends the process, and the other thread ends only with it.
             threads.into_iter().for_each(|thread| _ = thread.join());
-            let _ = to_planes.send((group, Order::Close(partitions)));
+            let _ = to_planes.send((group, Order::Close));
             Ok(())
         };
         spawn(&format!("group-{group}"), run).map(drop)

@@ -1,10 +1,15 @@
-//! Carries out the node's orders for the shards.
+//! Carries out the orders of the nodes for the shards.
+//!
+//! One thread begins and ends the layouts, and clients wait for it. So it leaves all work that
+//! grows with the backlog to the threads of the [`standbys`].
 
+mod standbys;
+
+use self::standbys::{Standbys, Task};
 use super::handoffs::{Bell, Handoffs};
 use super::nodes::Nodes;
 use super::proxy::Accepting;
 use super::spawn;
-use crate::checkpoint::Checkpoint;
 use crate::jobs::Done;
 use crate::node::Order;
 use crate::offers::{Gathering, Offers};
@@ -12,12 +17,13 @@ use crate::roster::Roster;
 use crate::summary;
 use crate::wire::Layout;
 use ringway_protocol::{Level, Rejection};
-use ringway_shards::plane::{Plane, PlaneConfig, Ports, Standby, StartError};
+use ringway_shards::plane::{GroupStores, Plane, PlaneConfig, Ports, Standby, StartError};
 use ringway_shards::remote::Hosts;
 use ringway_shards::replication::Proposer;
 use ringway_shards::shard::Restored;
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::users::User;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -41,16 +47,18 @@ struct Current {
     leading: Option<Plane>,
 }
 
-/// The shards that do not lead yet.
-#[derive(Default)]
+/// The stores that do not serve yet.
 struct Next {
-    standby: Option<Standby>,
+    standbys: Standbys,
     offers: Offers,
-    /// Those that wait for the summaries of the other hosts.
-    gathered: Option<(Standby, Box<Gathering>)>,
+    gathered: Option<Gathered>,
 }
 
-const FOLLOWS: &str = "the shards were restored, and do not lead";
+/// A layout that waits for the summaries of the other hosts.
+struct Gathered {
+    gathering: Box<Gathering>,
+    stores: BTreeMap<u8, GroupStores>,
+}
 
 impl Planes {
     pub fn new(
@@ -78,7 +86,8 @@ impl Planes {
     ) -> io::Result<Sender<(u8, Order)>> {
         let ((to, orders), planes) = (channel(), self.clone());
         let run = move || {
-            let mut next = Next::default();
+            let standbys = Standbys::new(planes.clone(), nodes.clone());
+            let mut next = Next { standbys, offers: Offers::default(), gathered: None };
             orders.iter().try_for_each(|order| planes.obey(order, &mut next, (&handoffs, &nodes)))
         };
         spawn("planes", run).map(|_| to)
@@ -99,117 +108,87 @@ impl Planes {
     fn obey(
         &self,
         (group, order): (u8, Order),
-        Next { standby, offers, gathered }: &mut Next,
+        Next { standbys, offers, gathered }: &mut Next,
         (handoffs, nodes): (&Handoffs, &Nodes),
     ) -> Result<(), StartError> {
         match order {
             Order::Restore(number, checkpoint) => {
-                let done = match self.restore_if_possible(&checkpoint, standby)? {
-                    true => Done::Applied(number),
-                    false => Done::NotRestored(number),
-                };
-                standby.iter().for_each(|_| offers.note_restored(group));
-                nodes.answer(group, done);
+                offers.note_restored(group);
+                standbys.order(group, Task::Restore(number, checkpoint))?;
             }
-            Order::Apply(number, entries) => {
-                if group == 0 || offers.is_restored(group) {
-                    let mut sections = Vec::new();
-                    for entry in entries {
-                        sections.append(&mut entry.sections()?);
-                    }
-                    standby.as_ref().expect(FOLLOWS).apply(sections);
-                }
-                nodes.answer(group, Done::Applied(number));
+            Order::Apply(number, entries) if offers.is_restored(group) => {
+                standbys.order(group, Task::Apply(number, entries))?;
             }
+            Order::Apply(number, _) => nodes.answer(group, Done::Applied(number)),
             Order::Lead(layout, here, proposers) => {
-                let mut standby = standby.take().expect(FOLLOWS);
+                let mut standby = standbys.take_whole();
                 let restored = standby.finish()?;
                 self.lead((standby, restored, proposers), (&layout, here), handoffs)?;
             }
             Order::Offer(offer) => offers.add(group, offer),
             Order::Gather(mut gathering) => {
                 let Some(taken) = offers.take(&mut gathering) else { return Ok(()) };
-                let shards = standby.take().map(Ok);
-                let mut shards = shards.unwrap_or_else(|| self.start_standby(&gathering.roster))?;
-                taken.into_iter().for_each(|(group, done)| nodes.answer(group, done));
-                shards.forget(gathering.foreign_partitions());
-                let summary = summary::encode(shards.finish()?);
-                nodes.answer(0, Done::Gathered(gathering.layout.id(), summary));
-                *gathered = Some((shards, gathering));
+                let mut stores = BTreeMap::new();
+                for (group, done) in taken {
+                    nodes.answer(group, done);
+                    stores.insert(group, standbys.take(group));
+                }
+                let config = self.config_for(&gathering.roster);
+                let own = GroupStores::summarize(stores.values_mut(), &config);
+                nodes.answer(0, Done::Gathered(gathering.layout.id(), summary::encode(vec![own])));
+                *gathered = Some(Gathered { gathering, stores });
             }
             Order::Begin(summaries) => {
-                let (standby, gathering) = gathered.take().expect("the node has its summary");
+                let Gathered { gathering, stores } = gathered.take().expect("it has its summary");
                 let restored = summaries.iter().map(|summary| summary::decode(summary));
                 let restored = restored.collect::<Result<_, _>>().map_err(io::Error::other)?;
-                let Gathering { layout, here, proposers, .. } = *gathering;
-                self.lead((standby, restored, proposers), (&layout, here), handoffs)?;
+                let Gathering { layout, here, proposers, roster } = *gathering;
+                let mut shards = standbys.take_spare(&roster)?;
+                stores.into_values().for_each(|stores| shards.add_group(stores));
+                self.lead((shards, restored, proposers), (&layout, here), handoffs)?;
+                standbys.order(0, Task::StartSpare(Box::new(roster)))?;
             }
-            Order::Close(partitions) => {
-                if let Some(standby) = standby.as_ref().filter(|_| offers.close(group)) {
-                    standby.forget(partitions.into_iter());
-                }
-                nodes.answer(0, Done::Closed(group));
+            Order::Close => {
+                offers.close(group);
+                standbys.close(group)?;
             }
             Order::Depose if group > 0 => offers.withdraw(group),
             Order::Depose => {
                 handoffs.close();
-                *gathered = None;
-                self.depose()?;
-                offers.note_deposed();
-            }
-        }
-        Ok(())
-    }
-
-    fn depose(&self) -> Result<(), StartError> {
-        let deposed = self.current().leading.take();
-        if let Some(plane) = deposed {
-            for (queue, messages) in plane.stop()?.left_over {
-                log::warn!("{queue} has lost {messages} messages, because its level is memory");
-            }
-            self.archive.unpin_all();
-            self.let_proxy_accept(true);
-        }
-        Ok(())
-    }
-
-    /// If a second set of shards ended the process, a balanced cluster would lose all its hosts.
-    fn restore_if_possible(
-        &self,
-        checkpoint: &Checkpoint,
-        standby: &mut Option<Standby>,
-    ) -> Result<bool, StartError> {
-        let roster = &checkpoint.roster;
-        // The old shards free their memory first.
-        standby.take_if(|_| roster.group == 0);
-        let shards = match standby {
-            Some(shards) => shards,
-            None => match self.start_standby(roster) {
-                Err(error) if self.current().leading.is_some() => {
-                    log::error!("no standby can run beside the shards that lead: {error}");
-                    return Ok(false);
+                let mut stores =
+                    gathered.take().map_or_else(|| self.depose(), |it| Ok(it.stores))?;
+                for group in offers.note_deposed() {
+                    standbys.keep(group, stores.remove(&group).expect("the layout had the group"));
                 }
-                started => standby.insert(started?),
-            },
-        };
-        roster.split.iter().for_each(|split| shards.forget(split.partitions(roster.group as u8)));
-        for section in checkpoint.sections() {
-            shards.apply(vec![section?]);
+                stores.into_values().for_each(GroupStores::discard);
+            }
         }
-        Ok(true)
+        Ok(())
+    }
+
+    /// Ends the shards that lead, and returns their stores.
+    fn depose(&self) -> Result<BTreeMap<u8, GroupStores>, StartError> {
+        let Some(plane) = self.current().leading.take() else { return Ok(BTreeMap::new()) };
+        let stores = plane.retire()?;
+        self.archive.unpin_all();
+        self.let_proxy_accept(true);
+        Ok(stores)
+    }
+
+    fn config_for(&self, roster: &Roster) -> PlaneConfig {
+        let (partitions, seed) = (Some(roster.partitions as usize), roster.seed);
+        PlaneConfig { partitions, seed, ..self.current().config.clone() }
     }
 
     fn start_standby(&self, roster: &Roster) -> Result<Standby, StartError> {
-        let (partitions, seed) = (Some(roster.partitions as usize), roster.seed);
-        let config = self.current().config.clone();
-        if let Some(wanted) = config.partitions.filter(|wanted| Some(*wanted) != partitions) {
-            let count = roster.partitions;
+        let (wanted, count) = (self.current().config.partitions, roster.partitions as usize);
+        if let Some(wanted) = wanted.filter(|wanted| *wanted != count) {
             log::warn!(
                 "this host uses the {count} partitions of its cluster: --partitions {wanted} \
                 applies only to a new cluster on a new directory"
             );
         }
-        let config = PlaneConfig { partitions, seed, ..config };
+        let config = self.config_for(roster);
         Standby::start(&config, self.ports.duplicate()?, (self.archive.clone(), roster.created_ms))
     }
 

@@ -5,7 +5,6 @@
 //! would ask for votes, so the leader asks all of them first, and each tells it when it wakes up.
 
 use super::Node;
-use super::standby::State;
 use crate::jobs::Job;
 use crate::limits::{DOZING_TICKS, SETTLING_TICKS, TICKS_BEFORE_DOZING, UPKEEP_TICKS};
 use crate::wire::{Body, Raft};
@@ -103,7 +102,7 @@ impl Node {
     fn has_work(&self) -> bool {
         let (last, members) = (self.core.raft.raft_log.last_index(), &self.roster.members);
         self.doze.last != last
-            || !matches!(self.standby.state, State::Following { index, .. } if index == last)
+            || !self.standby.is_idle(last)
             || self.is_leader() && members.iter().any(|it| self.copied_by(it.id) != last)
             || members.iter().any(|member| !self.is_reachable(member.id))
             || self.leader().is_none()

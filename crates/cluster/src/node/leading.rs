@@ -2,7 +2,8 @@
 //!
 //! The leader of the log treats its own shards like those of other hosts, without the network. A
 //! host numbers its proposals, and repeats those that the leader does not confirm. When the layout
-//! is over, the shards are deposed, whatever became of their last proposals.
+//! is over, the shards are deposed. Only a further group [completes](super::offering) their last
+//! proposals then.
 
 use super::standby::State;
 use super::{Node, Order};
@@ -44,6 +45,15 @@ pub struct Leading {
     pub confirming: Option<u64>,
     /// The number of the pause in which it appends no proposals, or 0.
     pub pause: u64,
+    /// Whether the shards have ended, and the node has taken all their proposals.
+    pub has_ended: bool,
+}
+
+impl Leading {
+    /// Returns true if the shards have ended, and all their changes are committed.
+    pub fn is_complete(&self) -> bool {
+        self.has_ended && self.sent.is_empty()
+    }
 }
 
 impl Node {
@@ -150,10 +160,12 @@ impl Node {
         let Some(layout) = self.known.layout.as_ref().filter(fits).cloned() else { return };
         let Some((place, proposers)) = self.connect_shards(&layout, waker) else { return };
         self.output.orders.push(if self.config.group == 0 {
-            self.standby.state = State::Missing;
+            self.standby.use_up(self.now);
             Order::Lead(layout, place, proposers)
         } else {
-            Order::Offer(Offer { id: layout.id(), proposers, archive: self.config.archive.clone() })
+            let after = if let State::Kept(id) = self.standby.state { Some(id) } else { None };
+            let archive = self.config.archive.clone();
+            Order::Offer(Offer { id: layout.id(), after, proposers, archive })
         });
         self.report_now();
     }
@@ -185,6 +197,7 @@ impl Node {
             is_used: false,
             confirming: None,
             pause: 0,
+            has_ended: false,
         });
         self.known.begun = layout.id();
         self.share(0, None);
@@ -202,6 +215,17 @@ impl Node {
                 has_more |= proposals.take().map(|it| sent.push_back((shard, it))).is_some();
             }
         }
+        self.share_from(first);
+    }
+
+    /// Like [`Node::propose`], after all shards have ended.
+    pub(super) fn propose_remaining(&mut self) {
+        let Some(Leading { shards, sent, has_ended, .. }) = &mut self.leading else { return };
+        let first = sent.len();
+        for (shard, proposals) in shards.iter_mut().enumerate() {
+            sent.extend(std::iter::from_fn(|| Some((shard, proposals.take_remaining()?))));
+        }
+        *has_ended = true;
         self.share_from(first);
     }
 

@@ -2,12 +2,15 @@
 //!
 //! They become the shards that lead when a layout begins. These change their queues before the
 //! change is committed, so they cannot go back. Each layout therefore uses up a standby, and the
-//! next one begins with the checkpoint. In a balanced cluster that happens at once, so that the
-//! host is ready when another one fails. So it does in a split one, whose groups
-//! [share](crate::offers) the standby.
+//! next one begins with the checkpoint. In a balanced cluster that happens while they lead, so
+//! that the host is ready when another one fails.
+//!
+//! The leader of a further group needs no new standby, because it [keeps](crate::offers) its stores
+//! from one layout to the next.
 
 use super::{Node, Order};
-use crate::limits::{CHECKPOINTS_PER_RESTORE, PIECE_BYTES, RETURN_TICKS};
+use crate::limits::{CHECKPOINTS_PER_RESTORE, PIECE_BYTES, RESTORE_PAUSE_TICKS, RETURN_TICKS};
+use crate::wire::LayoutId;
 
 #[derive(Debug, Default)]
 pub struct Standby {
@@ -17,6 +20,8 @@ pub struct Standby {
     applied: u64,
     /// Counts checkpoints from a random number on, so that hosts seldom restore at the same time.
     checkpoints: u64,
+    /// The tick before which no restore begins, unless clients wait for it.
+    rests_until: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -29,6 +34,10 @@ pub enum State {
     /// They were given the entries up to `index`, and get more from the tick `due` on. They are
     /// ready after they have first got all that was committed.
     Following { index: u64, due: u64, is_ready: bool },
+    /// A layout has taken the stores with this offer, and they may be ahead of the log.
+    Lent(LayoutId),
+    /// That layout has ended, and all changes of the stores are committed.
+    Kept(LayoutId),
 }
 
 impl Standby {
@@ -60,7 +69,23 @@ impl Standby {
     }
 
     pub fn is_ready(&self) -> bool {
-        matches!(self.state, State::Following { is_ready: true, .. })
+        matches!(
+            self.state,
+            State::Following { is_ready: true, .. } | State::Lent(_) | State::Kept(_)
+        )
+    }
+
+    /// Returns true if it needs no entry of a log with this last index.
+    pub fn is_idle(&self, last: u64) -> bool {
+        match self.state {
+            State::Following { index, .. } => index == last,
+            state => matches!(state, State::Lent(_)),
+        }
+    }
+
+    /// Notes that a layout has used up the stores.
+    pub fn use_up(&mut self, now: u64) {
+        (self.state, self.rests_until) = (State::Missing, now + RESTORE_PAUSE_TICKS);
     }
 
     fn next_order(&mut self) -> u64 {
@@ -76,14 +101,18 @@ impl Node {
         let (is_busy, leads) =
             (self.standby.applied < self.standby.ordered, self.leading.is_some());
         let (was_ready, mut awaited) = (self.standby.is_ready(), None);
+        let is_urgent = !leads && (self.config.group == 0 || self.is_leader());
         match self.standby.state {
             _ if is_busy || self.stopped_at.is_some() || self.is_offering() => {}
             State::Following { index, due, is_ready } => {
                 awaited = self.follow(index, due, is_ready)
             }
+            State::Lent(_) => {}
+            // Only this node has added entries since, and those have no changes.
+            State::Kept(_) => awaited = Some(self.core.raft.raft_log.applied),
+            State::Missing if self.now < self.standby.rests_until && !is_urgent => {}
             State::Missing if self.roster.is_balanced || self.config.group > 0 => self.restore(),
-            // The shards of the host may lead other groups.
-            _ if leads || self.config.group > 0 && !self.is_leader() => {}
+            _ if leads => {}
             _ => self.restore(),
         }
         if self.standby.is_ready() != was_ready && self.roster.is_balanced {

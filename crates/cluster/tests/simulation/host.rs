@@ -12,6 +12,7 @@ use ringway_cluster::node::{NodeConfig, Order};
 use ringway_cluster::wire::{Body, Envelope, LayoutId};
 use ringway_gateway::cluster::{Answer, Request};
 use ringway_proto::{ClusterStatus, SplitClusterRequest};
+use ringway_shards::plane::Sections;
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::files::FileSizes;
 use ringway_shards::storage::folder::Folder;
@@ -49,12 +50,15 @@ pub struct Host {
 
 /// What carries out the orders of a host's node.
 pub trait Shards {
-    /// Gets `Restore`, `Apply` and `Lead` from the group with this archive, and `Depose` from group
-    /// 0. Returns false if it cannot restore.
+    /// Gets `Restore`, `Apply` and `Lead` from the group with this archive. Returns false if it
+    /// cannot restore.
     fn obey(&mut self, order: Order, from: (u8, &Arc<Archive>), shared: &mut Shared) -> bool;
 
-    /// Sets the standby aside for the next `Lead`, and begins an empty one.
-    fn gather(&mut self);
+    /// Sets the stores of a group aside for the next `Lead`. Kept ones have to equal `log`.
+    fn gather(&mut self, group: u8, log: Option<Sections>);
+
+    /// Ends the layout, and keeps the stores of these groups.
+    fn depose(&mut self, kept: &[u8]);
 
     /// Returns the layout in which they lead.
     fn served_layout(&self) -> Option<LayoutId>;

@@ -37,9 +37,10 @@ const WEDGED_MS: u64 = 3_000;
 pub struct Standby {
     archive: Arc<Archive>,
     seed: u64,
-    sections: Sections,
-    /// Those of a standby that is about to lead several Raft groups.
-    gathered: Sections,
+    /// By group, the number of its last restore and the changes since then.
+    groups: BTreeMap<u8, (u64, Sections)>,
+    /// Those of the groups that are about to lead.
+    gathered: BTreeMap<u8, (u64, Sections)>,
     leading: Option<Leading>,
     hosts: Vec<(String, u64)>,
 }
@@ -49,14 +50,15 @@ struct Leading {
     /// The shards of this host with their numbers, until they begin.
     leads: Vec<(usize, Lead)>,
     groups: (Vec<u8>, Absences),
+    restores: BTreeMap<u8, u64>,
     /// The proposers that no shard gets. They tell what the node asks of the shards.
     spare: Vec<Proposer>,
 }
 
 impl Standby {
     pub fn new(archive: Arc<Archive>) -> Self {
-        let (seed, sections, gathered, leading, hosts) = Default::default();
-        Self { archive, seed, sections, gathered, leading, hosts }
+        let (seed, groups, gathered, leading, hosts) = Default::default();
+        Self { archive, seed, groups, gathered, leading, hosts }
     }
 
     /// Returns the number of proposers that a host needs for a plane with so many shards.
@@ -77,23 +79,24 @@ impl Shards for Standby {
     fn obey(&mut self, order: Order, (group, _): (u8, &Arc<Archive>), shared: &mut Shared) -> bool {
         match order {
             Order::Restore(_, checkpoint) => {
-                let split = checkpoint.roster.split.as_ref();
                 self.seed = checkpoint.roster.seed;
-                self.sections
-                    .retain(|it| split.is_some_and(|s| s.groups[usize::from(it.0)] != group));
-                self.sections.extend(checkpoint.sections().map(|it| it.expect("it is intact")));
+                shared.count("restores");
+                let sections = checkpoint.sections().map(|it| it.expect("it is intact"));
+                self.groups.insert(group, (shared.counts["restores"], sections.collect()));
             }
             Order::Apply(_, entries) => {
                 let sections = entries.iter().flat_map(|it| it.sections().expect("it is intact"));
-                self.sections.extend(sections);
+                self.groups.get_mut(&group).expect("it is restored").1.extend(sections);
             }
             Order::Lead(layout, here, mut spare) => {
                 shared.note_lead(&layout, here);
                 let (is_split, shards) = (!layout.groups.is_empty(), spare.len() - 1);
-                let mut sections =
-                    std::mem::take(if is_split { &mut self.gathered } else { &mut self.sections });
-                let led = layout.partitions_of(layout.hosts[here].id, shared.partitions() as u32);
-                sections.retain(|it| !is_split || led.contains(&it.0.into()));
+                let restores = self.gathered.iter().map(|(group, it)| (*group, it.0)).collect();
+                if !is_split {
+                    self.gather(0, None);
+                }
+                let gathered = std::mem::take(&mut self.gathered).into_values();
+                let sections = Vec::from_iter(gathered.flat_map(|(_, sections)| sections));
                 let lead = |shard| {
                     let (proposer, archive) = (spare.remove(0), self.archive.clone());
                     (shard, Lead { sections: sections.clone(), proposer, archive })
@@ -101,19 +104,23 @@ impl Shards for Standby {
                 let is_own = |shard: &usize| is_split || shard % layout.hosts.len() == here;
                 let leads = (0..shards).filter(is_own).map(lead).collect();
                 let groups = (layout.groups.clone(), layout.absent_groups());
-                self.leading = Some(Leading { layout: layout.id(), leads, groups, spare });
+                self.leading =
+                    Some(Leading { layout: layout.id(), leads, groups, restores, spare });
                 self.hosts = layout.hosts.iter().map(|it| (it.address.clone(), it.id)).collect();
             }
-            _ => {
-                self.leading = None;
-                self.archive.unpin_all();
-            }
+            _ => unreachable!("the process obeys it"),
         }
         true
     }
 
-    fn gather(&mut self) {
-        self.gathered = std::mem::take(&mut self.sections);
+    fn gather(&mut self, group: u8, log: Option<Sections>) {
+        let (restore, sections) = self.groups.get_mut(&group).expect("it is restored");
+        self.gathered.insert(group, (*restore, log.unwrap_or(std::mem::take(sections))));
+    }
+
+    fn depose(&mut self, _: &[u8]) {
+        (self.leading, self.gathered) = Default::default();
+        self.archive.unpin_all();
     }
 
     fn served_layout(&self) -> Option<LayoutId> {
@@ -226,9 +233,11 @@ impl Cluster for Hosts {
             host.standby().map(|standby| standby.hosts[0].1) != Some(host.id)
         });
         let (mut seed, mut groups, mut leads) = (0, Default::default(), BTreeMap::<_, Lead>::new());
+        let mut restores = BTreeMap::new();
         for host in &self.serving {
             let standby = self.world.hosts[*host].standby().expect("it serves");
             let leading = standby.leading.as_mut().expect("it serves");
+            restores.append(&mut leading.restores);
             for (shard, mut lead) in leading.leads.drain(..) {
                 let Some(whole) = leads.get_mut(&shard) else {
                     leads.insert(shard, lead);
@@ -246,7 +255,7 @@ impl Cluster for Hosts {
             1 => "other planes",
             _ => "planes of several hosts",
         });
-        Layout { seed, groups, absences, leads: leads.into_values().collect() }
+        Layout { seed, groups, absences, restores, leads: leads.into_values().collect() }
     }
 
     fn calm(&mut self) {
@@ -282,7 +291,7 @@ fn real_shards_keep_their_promises_through_failovers() {
 
 #[test]
 fn real_shards_keep_their_promises_in_a_split_cluster() {
-    check_seeds(true, &["planes of several groups", "pieces of groups"]);
+    check_seeds(true, &["planes of several groups", "pieces of groups", "kept stores"]);
 }
 
 #[test]

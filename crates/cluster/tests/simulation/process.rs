@@ -10,8 +10,9 @@ use ringway_cluster::coordinator::{Coordinator, ForGroups};
 use ringway_cluster::group::{Group, GroupState, Steer};
 use ringway_cluster::jobs::{Done, Job, Worker, Write};
 use ringway_cluster::node::{Node, NodeConfig, Order};
-use ringway_cluster::offers::{Gathering, Offers};
-use ringway_cluster::wire::Envelope;
+use ringway_cluster::offers::{Gathering, Offer, Offers};
+use ringway_cluster::wire::{Envelope, LayoutId};
+use ringway_shards::plane::Sections;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::replicated::{DISCARD, VOTE};
 
@@ -30,6 +31,8 @@ pub struct Process {
     orders: VecDeque<(u8, Order)>,
     offers: Offers,
     gathered: Option<Box<Gathering>>,
+    /// For each offer of kept stores, the log of its group at that time.
+    logs: BTreeMap<(u8, LayoutId), Sections>,
     pub inbox: Vec<Envelope>,
     pub shards: Box<dyn Shards>,
     pub is_stopping: bool,
@@ -94,8 +97,8 @@ impl Process {
         shared: &mut Shared,
     ) -> Self {
         let replicas = BTreeMap::from([(0, Replica::open(config, granted, shared))]);
-        let (orders, offers, gathered, inbox, is_stopping) = Default::default();
-        Self { replicas, orders, offers, gathered, inbox, shards, is_stopping }
+        let (orders, offers, gathered, logs, inbox, is_stopping) = Default::default();
+        Self { replicas, orders, offers, gathered, logs, inbox, shards, is_stopping }
     }
 
     /// Returns the node of group 0.
@@ -160,6 +163,11 @@ impl Process {
                 Role::Group(it) => (output, state) = it.advance(Waker::noop()),
             }
             output.jobs.into_iter().for_each(|job| replica.jobs[job.worker()].push_back(job));
+            for order in &output.orders {
+                if let Order::Offer(Offer { id, after: Some(_), .. }) = order {
+                    self.logs.insert((group, *id), whole_log(replica.role.node()));
+                }
+            }
             self.orders.extend(output.orders.into_iter().map(|order| (group, order)));
             state.into_iter().for_each(|state| self.tell(0, Told::State(state)));
             for_groups.closes.into_iter().for_each(|old| self.close(old, shared));
@@ -185,11 +193,10 @@ impl Process {
 
     /// Ends a node. Its workers complete their jobs.
     fn close(&mut self, group: u8, shared: &mut Shared) {
-        let Replica { role, jobs, mut worker, .. } =
-            self.replicas.remove(&group).expect("it is open");
+        let Replica { jobs, mut worker, .. } = self.replicas.remove(&group).expect("it is open");
         jobs.into_iter().flatten().for_each(|job| _ = worker.run(job).expect("the disk works"));
         self.orders.retain(|order| order.0 != group);
-        self.orders.push_back((group, Order::Close(role.node().partitions())));
+        self.orders.push_back((group, Order::Close));
         shared.count("replicas that were dropped");
     }
 
@@ -206,7 +213,7 @@ impl Process {
                 false => Done::NotRestored(number),
             },
             Order::Apply(number, _) => {
-                (group == 0 || self.offers.is_restored(group)).then(|| pass_on(order));
+                self.offers.is_restored(group).then(|| pass_on(order));
                 Done::Applied(number)
             }
             Order::Offer(offer) => return self.offers.add(group, offer),
@@ -215,7 +222,9 @@ impl Process {
                     return shared.count("offers that ended before their layout");
                 };
                 taken.into_iter().for_each(|(group, done)| self.tell(group, Told::Done(done)));
-                self.shards.gather();
+                for offer in gathering.layout.groups_of(gathering.here) {
+                    self.shards.gather(offer.0, self.logs.remove(&offer));
+                }
                 Done::Gathered(self.gathered.insert(gathering).layout.id(), Default::default())
             }
             Order::Begin(summaries) => {
@@ -225,15 +234,21 @@ impl Process {
                 pass_on(Order::Lead(layout, here, proposers));
                 return;
             }
-            Order::Close(_) => {
+            Order::Close => {
                 self.offers.close(group);
+                self.logs.retain(|(of, _), _| *of != group);
                 return self.tell(0, Told::Done(Done::Closed(group)));
             }
             Order::Depose if group > 0 => return self.offers.withdraw(group),
-            Order::Depose | Order::Lead(..) => {
-                self.gathered = None;
+            Order::Lead(..) => {
                 pass_on(order);
-                return self.offers.note_deposed();
+                return;
+            }
+            Order::Depose => {
+                if self.gathered.take().is_some() {
+                    shared.count("layouts that were gathered in vain");
+                }
+                return self.shards.depose(&self.offers.note_deposed());
             }
         };
         self.tell(group, Told::Done(done));
@@ -372,4 +387,11 @@ impl Replica {
             self.unsynced = Some(Write { file: write.file.clone(), at: write.at, entries: vec![] });
         }
     }
+}
+
+/// Returns all changes from which the stores of a node could be restored.
+fn whole_log(node: &Node) -> Sections {
+    let (checkpoint, entries) = node.whole_log();
+    let state = checkpoint.iter().flat_map(|it| it.sections()).map(|it| it.expect("it is intact"));
+    state.chain(entries.iter().flat_map(|it| it.sections().expect("it is intact"))).collect()
 }

@@ -30,6 +30,7 @@ fn split_clusters_keep_what_they_have_acknowledged() {
     for what in [
         "foundings of groups",
         "offers that were used",
+        "kept stores",
         "pieces of groups",
         "replicas that were dropped",
         "layouts without some groups",

@@ -12,12 +12,13 @@ use ringway_protocol::{GroupId, Level, QueueOptions};
 use ringway_shards::plane::Sections;
 use ringway_shards::queue::ids::NS_PER_NUMBER;
 use ringway_shards::queue::partitions::Partitions;
-use ringway_shards::queue::stores::Stores;
+use ringway_shards::queue::stores::{Bundle, Stores};
 use ringway_shards::queue::{Store, StoreConfig};
 use ringway_shards::replication::Proposer;
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::loader::Loader;
 use ringway_shards::world::Now;
+use ringway_simulator::cluster::check_kept;
 
 use crate::clients::{QUEUE, Reply, message_of};
 use crate::host::Shards;
@@ -36,9 +37,11 @@ type Message = (u64, u64, u8, u32);
 pub struct Queues {
     archive: Arc<Archive>,
     partitions: Partitions,
-    stores: Vec<Stores>,
-    /// The standby that is about to lead several Raft groups.
-    gathered: Vec<Stores>,
+    seed: u64,
+    /// The stores that follow a group or are kept for it, by group and shard.
+    stores: BTreeMap<u8, Vec<Bundle>>,
+    /// Those that are about to lead, and the logs of the kept ones among them.
+    gathered: BTreeMap<u8, (Vec<Bundle>, Option<Sections>)>,
     /// For each group, the last entry that the standby has applied, and its partitions.
     groups: BTreeMap<u8, (u64, Vec<usize>)>,
     /// What the clock of this host adds to the time of the run.
@@ -68,6 +71,7 @@ impl Queues {
         Self {
             archive,
             partitions,
+            seed: 0,
             stores,
             gathered,
             groups,
@@ -99,23 +103,20 @@ impl Shards for Queues {
         let group = from.0;
         match order {
             Order::Restore(_, checkpoint) => {
-                if group == 0 {
-                    self.stores.clear();
-                }
-                if self.stores.is_empty() && !self.leading.is_empty() && shared.chance.once_in(30) {
+                self.stores.remove(&group);
+                if group == 0 && !self.leading.is_empty() && shared.chance.once_in(30) {
                     return false;
                 }
-                let (now, roster) = (self.now(shared), &checkpoint.roster);
+                let roster = &checkpoint.roster;
                 let is_own =
                     |it: &usize| roster.split.as_ref().is_none_or(|s| s.groups[*it] == group);
                 let partitions = Vec::from_iter((0..PARTITIONS).filter(is_own));
-                self.start_standby(roster.seed);
-                for partition in partitions.iter().copied() {
-                    let stores = &mut self.stores[self.partitions.shard(partition)];
-                    let store = stores.renew(partition, config(roster.seed));
-                    store.keep_outlines();
-                    store.begin_ids_at(now.ns / NS_PER_NUMBER, now);
-                }
+                let bundle = |shard| {
+                    let own = self.partitions.of_shard(shard).filter(is_own);
+                    Bundle::following(own, config(roster.seed))
+                };
+                self.stores.insert(group, (0..self.partitions.shards()).map(bundle).collect());
+                self.seed = roster.seed;
                 self.groups.insert(group, (checkpoint.index, partitions));
                 let sections = checkpoint.sections().map(|it| it.expect("it is intact"));
                 self.apply(from, sections.collect(), shared);
@@ -127,14 +128,27 @@ impl Shards for Queues {
                 }
             }
             Order::Lead(layout, here, proposers) => self.lead((&layout, here), proposers, shared),
-            _ => self.leading.clear(),
+            _ => unreachable!("the process obeys it"),
         }
         true
     }
 
-    fn gather(&mut self) {
-        self.start_standby(0);
-        self.gathered = std::mem::take(&mut self.stores);
+    fn gather(&mut self, group: u8, log: Option<Sections>) {
+        self.gathered.insert(group, (self.stores.remove(&group).expect("they were offered"), log));
+    }
+
+    fn depose(&mut self, kept: &[u8]) {
+        let unused = std::mem::take(&mut self.gathered).into_iter();
+        self.stores.extend(unused.filter(|it| kept.contains(&it.0)).map(|it| (it.0, it.1.0)));
+        for Leading { number, mut stores, proposer, .. } in self.leading.drain(..) {
+            stores.iter_mut().for_each(|store| store.leave_plane(store.time()));
+            proposer.finish(number, &mut stores);
+            let mut bundles = stores.into_bundles();
+            for group in kept {
+                let bundle = bundles.remove(group).unwrap_or_default();
+                self.stores.entry(*group).or_default().push(bundle);
+            }
+        }
     }
 
     fn serve(&mut self, shared: &mut Shared) {
@@ -186,38 +200,51 @@ impl Queues {
         assert!(self.leading.is_empty(), "the last shards were not deposed");
         let (partitions, archives) =
             (layout.partitions(PARTITIONS), proposers[0].archives().to_vec());
-        let is_split = partitions.is_split();
-        let mut before =
-            std::mem::take(if is_split { &mut self.gathered } else { &mut self.stores });
-        for partition in 0..PARTITIONS {
-            let group = partitions.group(partition);
+        if !partitions.is_split() {
+            self.gather(0, None);
+        }
+        let (mut before, mut last_ms) = (Vec::new(), 0);
+        for (group, (bundles, log)) in std::mem::take(&mut self.gathered) {
             let offer = layout.groups_of(here).find(|it| it.0 == group).map(|it| it.1);
             let archive =
                 archives.iter().find(|it| it.0 == group).map_or(&self.archive, |it| &it.1);
-            // The offers of a group follow all layouts of group 0.
-            self.terms[partition] = offer.map_or(layout.id(), |it| (it.0 + (1 << 32), it.1));
-            let store = before[self.partitions.shard(partition)].at(partition);
-            if (offer.is_some() || !is_split)
-                && let Some(state) = messages_of(store, partition, archive)
-            {
-                let kept = state.iter().map(|it| it.0).collect();
-                shared.clients.check_kept((partition, self.terms[partition]), &kept);
+            for (partition, store) in bundles.iter().flat_map(Bundle::iter) {
+                // The offers of a group follow all layouts of group 0.
+                self.terms[partition] = offer.map_or(layout.id(), |it| (it.0 + (1 << 32), it.1));
+                last_ms = last_ms.max(store.time_ns() / 1_000_000);
+                let replay = log.as_ref().map(|log| check_kept(store, partition, log, self.seed));
+                replay.iter().for_each(|_| shared.count("kept stores"));
+                if let Some(state) =
+                    messages_of(replay.as_ref().unwrap_or(store), partition, archive)
+                {
+                    let kept = state.iter().map(|it| it.0).collect();
+                    shared.clients.check_kept((partition, self.terms[partition]), &kept);
+                }
             }
+            before.push(bundles.into_iter());
         }
         shared.note_lead(layout, here);
-        let last_ms = before.iter().flat_map(Stores::iter).map(|it| it.time_ns() / 1_000_000).max();
-        self.ahead_ms += (last_ms.unwrap_or(0) + 1).saturating_sub(self.now(shared).ms());
+        self.ahead_ms += (last_ms + 1).saturating_sub(self.now(shared).ms());
         let now = self.now(shared);
-        for (index, (before, proposer)) in before.into_iter().zip(proposers).enumerate() {
+        for (index, proposer) in proposers.into_iter().enumerate() {
             let number = layout.first_shard(here) + index;
             let mut stores = new_stores(partitions, number, 0);
-            stores.adopt(number, (before, index));
+            let mut all = new_stores(self.partitions, index, 0);
+            before.iter_mut().filter_map(Iterator::next).for_each(|bundle| all.unpack(bundle));
+            stores.adopt(number, (all, index));
             let mut loader = Loader::new(self.archive.clone(), &mut stores);
             loader.add_groups(&archives, partitions);
             loader.cache().set_bytes_max(shared.chance.pick(&[0, u64::MAX]));
             for store in stores.iter_mut() {
                 store.tell_time(now);
-                store.lead();
+                if store.used_partition().is_none() {
+                    store.begin_ids_at(now.ns / NS_PER_NUMBER, now);
+                }
+                if store.has_served() {
+                    store.lead_again()
+                } else {
+                    store.lead()
+                }
                 store.continue_ids_at(now.ns / NS_PER_NUMBER);
                 store.record_changes();
             }
@@ -228,22 +255,18 @@ impl Queues {
         self.hosts = layout.hosts.iter().map(|host| (host.address.clone(), host.id)).collect();
     }
 
-    fn start_standby(&mut self, seed: u64) {
-        if self.stores.is_empty() {
-            let new = |shard| new_stores(self.partitions, shard, seed);
-            self.stores = (0..self.partitions.shards()).map(new).collect();
-        }
-    }
-
     fn apply(&mut self, from: (u8, &Arc<Archive>), sections: Sections, shared: &mut Shared) {
         let (group, (index, partitions)) = (from.0, self.groups[&from.0].clone());
+        let bundles = self.stores.get_mut(&group).expect("it is restored");
         for (partition, changes) in sections {
             assert!(partitions.contains(&partition.into()), "{partition} is not in group {group}");
-            self.store(partition.into()).apply(&changes).expect("the changes fit");
+            let bundle = &mut bundles[self.partitions.shard(partition.into())];
+            bundle.apply(partition.into(), &changes).expect("the changes fit");
         }
         shared.applied = shared.applied.max(index);
-        let of = |partition| messages_of(self.store(partition), partition, from.1);
-        let all = partitions.into_iter().map(of);
+        let stores = BTreeMap::from_iter(bundles.iter().flat_map(Bundle::iter));
+        let all =
+            stores.into_iter().map(|(partition, store)| messages_of(store, partition, from.1));
         let state = index.is_multiple_of(COMPARED_EVERY).then(|| all.collect::<Option<Vec<_>>>());
         let Some(state) = state.flatten() else { return };
         shared.count("compared states");
@@ -255,10 +278,6 @@ impl Queues {
         assert!(first == hasher.finish() || is_expected, "hosts differ after entry {index}");
     }
 
-    fn store(&mut self, partition: usize) -> &mut Store {
-        self.stores[self.partitions.shard(partition)].at(partition)
-    }
-
     fn now(&self, shared: &Shared) -> Now {
         let wall_ms = shared.now_ms + self.ahead_ms;
         Now { ns: wall_ms * 1_000_000, wall_ms }
@@ -267,7 +286,7 @@ impl Queues {
 
 /// Returns the messages of a store of the standby, as the files of its host have them. Returns
 /// `None` if the standby is ahead of the disk, or behind the checkpoint.
-fn messages_of(store: &mut Store, partition: usize, archive: &Archive) -> Option<Vec<Message>> {
+fn messages_of(store: &Store, partition: usize, archive: &Archive) -> Option<Vec<Message>> {
     if store.queue_ids().is_empty() {
         return Some(Vec::new());
     }

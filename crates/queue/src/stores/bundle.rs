@@ -15,11 +15,11 @@ use crate::store::{Store, StoreConfig};
 pub struct Bundle(BTreeMap<usize, Box<Store>>);
 
 impl Bundle {
-    /// Creates empty stores that apply changes, and keep no payloads.
+    /// Creates empty standbys, which apply changes and keep no payloads.
     pub fn following(partitions: impl Iterator<Item = usize>, config: StoreConfig) -> Self {
         Self::of(partitions.map(|partition| {
             let mut store = Store::new(StoreConfig { partition: partition as u8, ..config });
-            store.keep_outlines();
+            store.stand_by();
             (partition, store)
         }))
     }

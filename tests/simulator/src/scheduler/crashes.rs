@@ -25,12 +25,10 @@ impl Scheduler {
     }
 
     pub(super) fn crash_with(&mut self, has_power: bool) {
-        // Figures begin again after a restart.
-        self.shards.gone().into_iter().for_each(|gone| self.checker.record(gone));
         self.network.borrow_mut().crash(has_power);
         // A start takes so long that its ids differ from those before it.
         self.network.borrow_mut().advance(START_NS);
-        self.shards.restart(has_power);
+        self.shards.restart(has_power).into_iter().for_each(|gone| self.checker.record(gone));
         self.sleep.fill(Sleep::Awake);
         self.standing = Standing::Serves;
     }
