@@ -31,7 +31,11 @@ impl GroupStores {
         let parcel = |shard| {
             let own = config.partitions().of_shard(shard);
             let own = own.filter(|partition| partitions.contains(&(*partition as u16)));
-            Parcel::new(Bundle::following(own, store_config(config.defaults, config.seed)))
+            Parcel::new(Bundle::following(
+                own,
+                store_config(config.defaults, config.seed),
+                Store::stand_by,
+            ))
         };
         Self::of((0..config.shards).map(parcel).collect())
     }

@@ -113,7 +113,8 @@ impl Shards for Queues {
                 let partitions = Vec::from_iter((0..PARTITIONS).filter(is_own));
                 let bundle = |shard| {
                     let own = self.partitions.of_shard(shard).filter(is_own);
-                    Bundle::following(own, config(roster.seed))
+                    // With indexes, they could not write the states that the hosts compare.
+                    Bundle::following(own, config(roster.seed), Store::keep_outlines)
                 };
                 self.stores.insert(group, (0..self.partitions.shards()).map(bundle).collect());
                 self.seed = roster.seed;
@@ -185,6 +186,9 @@ impl Shards for Queues {
                 replies.pop_front_if(|it| it.0 <= stores.journal().committed())
             {
                 shared.clients.receive(reply);
+            }
+            if proposer.must_stop() && replies.is_empty() {
+                proposer.note_parted();
             }
         }
     }

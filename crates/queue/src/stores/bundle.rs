@@ -15,11 +15,15 @@ use crate::store::{Store, StoreConfig};
 pub struct Bundle(BTreeMap<usize, Box<Store>>);
 
 impl Bundle {
-    /// Creates empty standbys, which apply changes and keep no payloads.
-    pub fn following(partitions: impl Iterator<Item = usize>, config: StoreConfig) -> Self {
+    /// Creates empty stores that apply changes. `prepare` says what each of them keeps.
+    pub fn following(
+        partitions: impl Iterator<Item = usize>,
+        config: StoreConfig,
+        prepare: fn(&mut Store),
+    ) -> Self {
         Self::of(partitions.map(|partition| {
             let mut store = Store::new(StoreConfig { partition: partition as u8, ..config });
-            store.stand_by();
+            prepare(&mut store);
             (partition, store)
         }))
     }
