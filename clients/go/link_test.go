@@ -101,9 +101,10 @@ func runJobs(ctx context.Context, t *testing.T, queues []*ringway.Queue) func(ro
 func awaitNoHandoffs(ctx context.Context, t *testing.T, client *ringway.Client) {
 	run := runJobs(ctx, t, onEachPartition(ctx, t, client))
 	until(ctx, t, "each request goes to its own shard", func() bool {
-		before := must(client.Handoffs(ctx))(t)
+		began, before := time.Now(), must(client.Handoffs(ctx))(t)
 		run(50)
-		return must(client.Handoffs(ctx))(t)-before < 25
+		// Each of the four pools reports once a second, which can take a handoff and its reply.
+		return must(client.Handoffs(ctx))(t)-before < 25+8*uint64(time.Since(began).Seconds())
 	})
 }
 
