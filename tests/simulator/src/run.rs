@@ -197,7 +197,9 @@ pub fn run_on(
     options: Options,
     cluster: impl FnOnce(Partitions) -> Box<dyn Cluster>,
 ) -> Result<Report, Failure> {
-    let swarm = options.swarm.then(|| Swarm::draw(seed));
+    let mut swarm = options.swarm.then(|| Swarm::draw(seed));
+    // The hosts would exchange heartbeats for the half minute that a frozen pool takes.
+    swarm.iter_mut().for_each(|swarm| swarm.has_pools = false);
     Ok(run_with(seed, Options { data: true, ..options }, swarm, |_| (), |it| Some(cluster(it)))?.0)
 }
 

@@ -96,7 +96,8 @@ impl Scripted {
 
     /// Returns true if the script has ended and its queues are deleted.
     pub fn is_done(&self) -> bool {
-        self.queues.is_empty()
+        // The end of a subscription can tell of the deletion before its reply does.
+        self.queues.is_empty() && self.peer.as_ref().is_none_or(|peer| peer.outstanding() == 0)
     }
 
     /// Describes how far it is.
