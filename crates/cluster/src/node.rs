@@ -271,7 +271,7 @@ impl Node {
         let Envelope { from, body: Some(body), .. } = envelope else { return None };
         match body {
             Body::Raft(message) => self.step(from, message),
-            Body::Report(report) => self.receive_report(from, report),
+            Body::Report(report) => self.receive_report(from, *report),
             Body::Piece(piece) => self.receive_piece(from, piece),
             Body::Wanted(wanted) => self.send_wanted(from, wanted),
             Body::Removed(()) => self.exclude(refusals::REMOVED),

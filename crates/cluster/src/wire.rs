@@ -69,7 +69,7 @@ pub enum Body {
     Raft(Raft),
     /// The state of the sender.
     #[prost(message, tag = 9)]
-    Report(Report),
+    Report(Box<Report>),
     /// A piece of the leader's checkpoint.
     #[prost(message, tag = 10)]
     Piece(Piece),

@@ -234,7 +234,7 @@ impl Node {
     pub(crate) fn report_now(&mut self) {
         (self.reports, self.news) = (self.reports + 1, News { of_node: true, of_members: true });
         if self.takes_part() {
-            self.send_to_members(&Body::Report(self.report()));
+            self.send_to_members(&Body::Report(self.report().into()));
         }
     }
 

@@ -176,7 +176,7 @@ impl Node {
         self.transfers.failure =
             Some(Failure { last_index, repeats, at, is_full, stays_full: false });
         // A host that is joining knows no members to report to.
-        self.send(receiving.leader, Body::Report(self.report()));
+        self.send(receiving.leader, Body::Report(self.report().into()));
         self.end_transfer(receiving);
     }
 
