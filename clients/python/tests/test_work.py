@@ -236,6 +236,18 @@ def test_a_drain_finishes_running_jobs_and_begins_none(
     assert queue.stat()["messages"] == 1
 
 
+@both_clients
+def test_a_thread_that_ignores_the_end_of_the_drain_fails_its_job(
+    work: Work, address: str, queue: ringway.Queue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ringway.pool.settings.CANCEL_GRACE_SECONDS", 0.05)
+    queue.put(id="a")
+    with running(work, address, queue.name, gate := Gate(), drain=0.05):
+        until(lambda: gate.begun)
+    assert queue.job("a").details().errors[0].error == "it has not ended within the drain time"
+    gate.open()
+
+
 def test_a_cancelled_call_drains_and_then_cancels_its_jobs(
     address: str, queue: ringway.Queue
 ) -> None:

@@ -79,7 +79,7 @@ class Pool:
         self._active: set[Run] = set()
         self._arrived: deque[Run] = deque()
         self._overdue: set[Run] = set()
-        """Runs that have failed at their time limit, and whose handler still has its place."""
+        """Runs that have failed for lack of time, and whose handler still has its place."""
         self._detached_keys: dict[bytes, Run] = {}
         """The running jobs of earlier subscriptions, whose keys the server may have freed."""
         self._turns: list[Future[None]] = []
@@ -402,10 +402,13 @@ class Pool:
             self._runner.stop(run, CANCELLED)
 
     def _time_out(self, run: Run) -> None:
-        """Fails a job at once. Its handler keeps its place until it returns."""
         text = f"TimeoutError: it took longer than its time limit of {run.terms.timeout:g} s"
-        log.warning("%r has failed: %s", run.job, text)
         run.job.timed_out = True
+        self._abandon(run, text)
+
+    def _abandon(self, run: Run, text: str) -> None:
+        """Fails a job at once. Its handler keeps its place until it returns."""
+        log.warning("%r has failed: %s", run.job, text)
         self._overdue.add(run)
         self._changed(True)
         self._conclude(run, Outcome("failed", text.encode()))
@@ -531,7 +534,12 @@ class Pool:
         if running:
             cause = f"{len(running)} still run; a plain function has to look at job.cancelled"
             self.channel.complain("has cancelled its jobs, and waits for them", cause)
+            self.channel.later(limits.CANCEL_GRACE_SECONDS, self._abandon_running)
         self._changed(False)
+
+    def _abandon_running(self) -> None:
+        for run in [run for run in self._active if run.stage is Stage.RUNNING]:
+            self._abandon(run, DRAINED)
 
     def _end_if_drained(self) -> None:
         if not self._active and (self._is_stopping or not self._overdue):

@@ -24,6 +24,8 @@ PAUSE_SECONDS = 0.5
 """The pause before a failed request is repeated."""
 REQUEST_SECONDS = 5
 """The timeout of a request that a drain has to wait for, and of the last outcomes of a drain."""
+CANCEL_GRACE_SECONDS = 5
+"""How long a handler may clean up after the drain time, before its job fails without it."""
 STOP_SECONDS = 0.1
 """How often an idle pool looks at its ``stop`` event."""
 HANDLERS_SECONDS = 10
