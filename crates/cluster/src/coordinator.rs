@@ -310,7 +310,7 @@ impl Lead {
         }
         let is_member = node.roster().cluster != 0 || node.leader().is_some();
         match request {
-            Request::Status => Ok(true),
+            Request::Status => Ok(!status::is_electing(node)),
             _ if node.is_founding() => Ok(false),
             Request::Recover(_) if tried_at.is_some() => Ok(!node.has_pending_roster()),
             Request::Init if tried_at.is_some() => Ok(true),

@@ -9,7 +9,8 @@
 //! | [`ELECTION_TICKS`] | an incident, which begins a rest again; several make the host sick |
 //! | [`LAYOUT_TICKS`] | it is lost: the layout ends, and its groups elect at once |
 //!
-//! It is lost earlier if a connection to it ends, or if one of its groups elects another leader.
+//! It is also lost if a connection to it ends or stays silent, or if one of its groups elects
+//! another leader.
 
 use crate::limits::{
     DOUBT_TICKS, ELECTION_TICKS, LAYOUT_TICKS, PROBATION_TICKS, REST_FACTOR, REST_TICKS_MAX,
@@ -133,8 +134,7 @@ impl Health {
 
     /// Returns the fields of a member's status that are about its health.
     pub fn status_of(&self, node: &Node, id: u64) -> ClusterMember {
-        let lasting = self.unheard.iter().filter(|(_, at)| node.now() - **at >= SILENT_TICKS);
-        let others = lasting.filter(|(link, _)| link.0 == id).map(|(link, _)| link.1);
+        let others = self.broken_links(node).filter(|link| link.0 == id).map(|link| link.1);
         let unheard = others.filter_map(|other| node.address_of(other).cloned()).collect();
         let mut status = ClusterMember { unheard, ..ClusterMember::default() };
         if let Some(verdict) = self.verdict(id).filter(|verdict| verdict.rests) {
@@ -155,7 +155,9 @@ impl Health {
             }
         }
         let mut hosts = node.layout().into_iter().flat_map(|layout| &layout.hosts[1..]);
-        if let Some((id, symptom)) = hosts.find_map(|it| Some((it.id, fault_of(node, it)?))) {
+        let fault = hosts.find_map(|it| Some((it.id, fault_of(node, it)?)));
+        if let Some((id, symptom)) = fault.or_else(|| Some((self.cut_off(node)?, Symptom::CutOff)))
+        {
             self.lose(node, id, symptom);
         }
         self.publish(node);
@@ -233,6 +235,19 @@ impl Health {
             links.filter(|&(one, other)| hears(one, one) && !hears(one, other) && is_up(other));
         let since = |link| (link, self.unheard.get(&link).copied().unwrap_or(node.now()));
         self.unheard = broken.map(since).collect();
+    }
+
+    fn broken_links(&self, node: &Node) -> impl Iterator<Item = (u64, u64)> {
+        self.unheard.iter().filter(|(_, at)| node.now() - **at >= SILENT_TICKS).map(|it| *it.0)
+    }
+
+    /// Returns a follower in the layout that another one does not hear. Their shards notice that
+    /// only when they send.
+    fn cut_off(&self, node: &Node) -> Option<u64> {
+        let follows = |id| node.sharers().iter().skip(1).any(|sharer| sharer.id == id);
+        let is_mended = |one, other| node.report_of(one).hears.contains(&other);
+        let mut links = self.broken_links(node).filter(|it| !is_mended(it.0, it.1));
+        links.find(|link| follows(link.0) && follows(link.1)).map(|link| link.1)
     }
 
     fn verdict(&self, id: u64) -> Option<&Verdict> {

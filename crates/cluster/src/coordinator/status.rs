@@ -4,10 +4,10 @@ use super::forming::{forming_problem, obstacle};
 use super::health::Health;
 use super::moves::moves;
 use super::survey::{group_count, reports, stored_groups, why_absent};
-use crate::limits::MAJORITY_TICKS;
+use crate::limits::{MAJORITY_TICKS, SILENT_TICKS};
 use crate::node::Node;
 use crate::refusals::{
-    BEHIND, CANNOT_WRITE, ERASED, LACKS_FILES, NO_GROUP_LEADER, NO_MAJORITY, NO_MEMBER,
+    BEHIND, CANNOT_WRITE, ELECTING, ERASED, LACKS_FILES, NO_GROUP_LEADER, NO_MAJORITY, NO_MEMBER,
     OTHER_SECRET, REMOVED,
 };
 use crate::roster::Member;
@@ -87,10 +87,19 @@ fn absent_groups(node: &Node) -> Vec<AbsentGroup> {
     absences.map(|absence| absent(absence.group as u8)).collect()
 }
 
+/// Returns true if this host has just lost its leader, and reaches enough hosts to get another.
+pub fn is_electing(node: &Node) -> bool {
+    node.leader().is_none()
+        && node.takes_part()
+        && node.ticks_without_leader() < SILENT_TICKS
+        && node.roster().has_majority(|id| node.is_reachable(id))
+}
+
 /// Returns why this host serves no queues while it knows no leader.
 pub fn refusal(node: &Node) -> Rejection {
     match node.excluded() {
         Some(why) => why,
+        None if is_electing(node) => ELECTING,
         None if !node.strangers().is_empty() => OTHER_SECRET,
         None if node.roster().cluster != 0 => NO_MAJORITY,
         None if node.is_forming() => obstacle(node).0,

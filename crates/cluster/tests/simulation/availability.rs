@@ -2,6 +2,7 @@
 //!
 //! Each message, write and thread takes up to 10 ms here, which is slower than on real hosts.
 
+use ringway_gateway::cluster::Request;
 use ringway_proto::ClusterMember;
 
 use crate::night::or_at_night;
@@ -105,6 +106,20 @@ fn each_loss_makes_the_rest_longer_also_under_the_next_leader() {
     world.hosts[leader].crash(0, &mut world.shared);
     world.pass(10_000);
     assert!(world.member(victim).sick && world.member(victim).rest_ms > 400_000);
+}
+
+#[test]
+fn a_status_waits_for_an_election_instead_of_reporting_a_lost_majority() {
+    let (mut world, leader) = with_victim(2);
+    world.hosts[leader].crash(u64::MAX, &mut world.shared);
+    let answers = Vec::from_iter((0..20).map(|_| {
+        world.pass(100);
+        world.hosts[(leader + 1) % 3].answer_to(Request::Status)
+    }));
+    world.pass(2_000);
+    for answer in answers {
+        assert_eq!(answer.try_recv().expect("an answer").expect("a status").problem, "");
+    }
 }
 
 #[test]

@@ -117,7 +117,7 @@ fn followers_that_do_not_reach_each_other_do_not_lead_together() {
     world.pass(15_000);
     let layout = world.shared.layout();
     world.pass(70_000);
-    assert!(world.shared.layout().1 <= layout.1 + 1, "the attempts do not end");
+    assert_eq!(world.shared.layout(), layout, "the attempts do not end");
     assert!(!world.serving().contains(&one) || world.serving().len() == 2);
 }
 
