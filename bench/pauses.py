@@ -54,7 +54,7 @@ class Cluster:
     def run(self, words: str, host: str = HEALTHY) -> str:
         """Runs a command, and returns its output."""
         command = [self.program, *words.split(), f"--address={host}"]
-        return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+        return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
 
     def join(self, host: str) -> None:
         """Adds a host, and waits until it has its share."""
@@ -142,12 +142,17 @@ def gaps_during(cluster: Cluster, event: Callable[[], object]) -> list[float]:
     return [after - before for before, after in pairwise(replies)]
 
 
+def paused_in(gaps: list[float]) -> float:
+    """Returns the sum of the long gaps."""
+    return sum(gap for gap in gaps if gap > GAP_SECONDS)
+
+
 def events(cluster: Cluster, rounds: int) -> None:
-    """Prints the longest pause of each event. Every second round, the victim leads group 0."""
+    """Prints the paused time of each event. Every second round, the victim leads group 0."""
     pauses: dict[str, list[float]] = {}
 
     def measure(name: str, event: Callable[[], object]) -> None:
-        pauses.setdefault(name, []).append(max(gaps_during(cluster, event)))
+        pauses.setdefault(name, []).append(paused_in(gaps_during(cluster, event)))
 
     faults = {"stops": signal.SIGTERM, "is killed": signal.SIGKILL, "falls silent": signal.SIGSTOP}
     for number in range(rounds):
@@ -176,7 +181,7 @@ def sickness(cluster: Cluster, name: str, seconds: float) -> None:
             time.sleep(3)
 
     gaps = gaps_during(cluster, repeat)
-    paused, whole = sum(gap for gap in gaps if gap > GAP_SECONDS), sum(gaps)
+    paused, whole = paused_in(gaps), sum(gaps)
     print(f"another host {name}: paused {paused:.2f} of {whole:.0f} s, {paused / whole:.2%}")
 
 
@@ -201,6 +206,7 @@ def backlog(cluster: Cluster, messages: int, rounds: int) -> None:
         return sum(int(row.split()[1]) for row in rows if row.startswith("keyed"))
 
     empty = median(failover() for _ in range(rounds))
+    cluster.arrange(VICTIM)
     load = "--op put --keys 50000 --batch 1000 --size 16 --queues 12 --connections 12 --pipeline 1"
     while (total := stored()) < messages:
         cluster.run(f"load {load} --queue-prefix keyed{total}/ --rate 250k --duration 4s --keep")
