@@ -149,6 +149,21 @@ func (p *producers) verify(ctx context.Context, t *testing.T, q *ringway.Queue) 
 	equal(t, len(slices.Compact(stored)), int(p.stored.Load()))
 }
 
+func TestUnreadPushesReturnOnTheNextConnection(t *testing.T) {
+	ctx, wires := begin(t), &network{}
+	q := must(connect(t, serve(t).Address, wires.option()).Declare(ctx, "jobs"))(t)
+	s := must(q.Subscribe(ctx, 100))(t)
+	// A push may still be on its way when the connection ends.
+	until(ctx, t, "an unread message is returned", func() bool {
+		until(ctx, t, "a put", func() bool { return errorOf(q.Put(ctx, []byte("read"))) == nil })
+		must(s.Next(ctx))(t)
+		q.Put(ctx, []byte("unread"))
+		stats(ctx, t, q)
+		wires.cut()
+		return wires.requests(wire.Finish) > 0
+	})
+}
+
 func TestPutsAreStoredOnceThroughRestarts(t *testing.T) {
 	ctx := begin(t)
 	server := serve(t, append([]string{"--shards", "2"}, withData...)...)

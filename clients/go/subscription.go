@@ -70,6 +70,9 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 		// Other consumers may have the messages of a connection that has ended.
 		if err != nil || isClosed(f.conn.closed) {
 			s.detach(f)
+			if d != nil {
+				s.queue.client.spawn(func() { s.returnUnread(d) })
+			}
 			if err == ErrProtocol {
 				return nil, err
 			}
@@ -154,6 +157,36 @@ func (s *Subscription) attach(ctx context.Context) (*feed, error) {
 			s.feed = f
 		}
 		s.mu.Unlock()
+		s.queue.client.spawn(func() { s.watch(f) })
+	}
+}
+
+// watch returns the deliveries that wait in a feed when its connection ends. After a restart or a
+// failover their leases last, and their end would use an attempt.
+func (s *Subscription) watch(f *feed) {
+	select {
+	case <-f.conn.closed:
+	case <-s.queue.client.ctx.Done():
+		return
+	}
+	var returning sync.WaitGroup
+	for d, _ := f.poll(); d != nil; d, _ = f.poll() {
+		returning.Add(1)
+		go func(d *Delivery) {
+			defer returning.Done()
+			s.returnUnread(d)
+		}(d)
+	}
+	returning.Wait()
+}
+
+func (s *Subscription) returnUnread(d *Delivery) {
+	s.mu.Lock()
+	closed := s.closed
+	s.mu.Unlock()
+	if !closed {
+		// After an error the messages have returned already, or do so with the end of their lease.
+		d.release(s.queue.client.ctx, 0, len(d.Messages))
 	}
 }
 

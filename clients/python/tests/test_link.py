@@ -7,13 +7,16 @@ from math import inf
 from typing import Any
 
 import pytest
-from protocol_page import example
-
 import ringway
+from protocol_page import example
 from ringway.core import requests
 from ringway.core.codes import GOODBYE, Code, Kind
+from ringway.core.fields import Fields
 from ringway.core.frames import HEADER, Frame, FrameReader, frame
+from ringway.core.lease import Lease
 from ringway.core.link import PAUSE, PAUSE_MAX, Link
+from ringway.core.replies import read_delivery
+from ringway.core.subscription import Subscription
 from ringway.core.ticket import Ticket, Waiter
 from ringway.errors import ConnectionLost, Fate, Unreachable
 
@@ -180,6 +183,25 @@ def test_bytes_that_make_no_sense(link: Link, hostile: bytes) -> None:
 def test_takes_under_a_lease_are_repeated_and_others_are_not() -> None:
     assert requests.take(1).repeat_for == inf
     assert requests.take(1, acknowledged=True).repeat_for == 0
+
+
+def test_a_repeated_take_waits_only_for_the_rest_of_its_time(link: Link) -> None:
+    ask(link, requests.take(1, 2, wait=15, lease=3))
+    for now, left in (0, 15), (10, 5), (20, 0):
+        assert [one.body for one in sent(link, now)] == [requests.take(1, 2, left, 3).body]
+        link.lost(BROKEN, now)
+        connect(link, now)
+
+
+def test_unread_pushes_return_on_the_next_connection(link: Link) -> None:
+    delivery = read_delivery(Fields(example("take-reply")[HEADER.size :]))
+    push = Subscription(requests.subscribe(1), Answer(), lambda _, it: Lease(1, it))
+    link.pushes[7] = push
+    push.deliver(delivery)
+    link.lost(BROKEN, 0)
+    connect(link)
+    back = requests.not_begun(1, delivery.lease, range(len(delivery.messages)))
+    assert [one.body for one in sent(link)] == [back.body, push.request.body]
 
 
 def test_a_server_that_does_not_know_finish_gets_older_requests(link: Link) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from ringway.core import requests
+from ringway.core import requests, settling
 from ringway.core.clusters import OtherCluster
 from ringway.core.codes import GOODBYE, REPLY, Code, Kind
 from ringway.core.fields import Fields
@@ -247,7 +247,10 @@ class Link:
         self.flight[self._number] = ticket
         self._fence = ticket if ticket.is_fence else None
         request = ticket.request
-        return frame(request.kind, self._number, request.renew() if request.renew else request.body)
+        body = request.renew() if request.renew else request.body
+        if ticket.sendings > 1 and request.kind == Kind.TAKE:
+            body = requests.take_with_wait(body, request.wait - (now - ticket.first_sent))
+        return frame(request.kind, self._number, body)
 
     def lost(self, error: RingwayError, now: float) -> None:
         """Handles the end of a connection, or a failed attempt to connect.
@@ -258,8 +261,12 @@ class Link:
         never_worked = self.greeting is None
         self.greeting, self._greeted = None, False
         self.trouble = error if isinstance(error, ConnectFailed) else None
-        again = [Ticket(push.request, push) for push in self.pushes.values()]
+        again = []
         for push in self.pushes.values():
+            # After a restart or a failover these leases last, and their end would use an attempt.
+            for unread in settling.unread(push.take_back()):
+                again.append(Ticket(unread, Callback(is_obsolete=push.done)))
+            again.append(Ticket(push.request, push))
             push.interrupted()
         if self._goodbye and self._goodbye[0] == Code.UNKNOWN_KIND:
             self._refuse_controls()

@@ -177,6 +177,11 @@ def take(
     return Request(Kind.TAKE, body, read, partition, repeat_for, times[0] / 1000)
 
 
+def take_with_wait(body: bytes, seconds: float) -> bytes:
+    """The body of a take that is repeated, and has only this time left to wait."""
+    return body[:16] + struct.pack("<I", max(round(seconds * 1000), 0)) + body[20:]
+
+
 def subscribe(
     queue: int,
     group: int = 0,
