@@ -58,6 +58,26 @@ fn each_level_survives_what_it_promises() {
 }
 
 #[test]
+fn a_spread_queue_can_have_each_level() {
+    let (data, flags) = (Data::new(), ["--shards", "2"]);
+    let server = data.serve(&flags);
+    for (name, level, promised) in LEVELS {
+        let options = QueueOptions { level, spread: 2, ..QueueOptions::default() };
+        let client = server.client();
+        let queue = client.declare(name, Some(options)).expect("declared");
+        assert_eq!(client.put(queue, &["one"]).expect("put").level, promised, "{name}");
+    }
+    data.kill(server);
+    let server = data.serve(&flags);
+    for (name, _, promised) in LEVELS {
+        let client = server.client();
+        let queue = client.open(name).expect("the queue itself is always stored");
+        assert_eq!(client.describe(queue).expect("described").parts, 2, "{name}");
+        assert_eq!(drain(&client, queue, Duration::ZERO).is_empty(), promised == Level::Memory);
+    }
+}
+
+#[test]
 fn a_stopped_server_names_only_messages_that_are_lost() {
     let data = Data::new();
     let server = data.serve(&["--shards", "1", "--drain", "100ms"]);
