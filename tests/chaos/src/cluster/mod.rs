@@ -72,7 +72,11 @@ pub fn run(
     let first =
         Launch { program: settings.upgrade_from.clone().unwrap_or(launch.program), ..launch };
     let mut hosts = Hosts::create(first, settings.hosts.into(), 1, storage.disk_mib)?;
-    (hosts.launch.program, hosts.groups) = (program, settings.groups);
+    hosts.groups = settings.groups;
+    if settings.upgrade_from.is_some() {
+        hosts.settle()?;
+    }
+    hosts.launch.program = program;
     let backlog = Backlog::start(hosts.client(), seed, storage)?;
     let relay = settings.groups.map(|_| Relay::start(&hosts, seed)).transpose()?;
     let all = Vec::from_iter(Fault::OF_CLUSTER.into_iter().chain(settings.fault_of_groups()));
