@@ -10,7 +10,7 @@
 //! | [`LAYOUT_TICKS`] | it is lost: the layout ends, and its groups elect at once |
 //!
 //! It is also lost if a connection to it ends or stays silent, or if one of its groups elects
-//! another leader.
+//! another leader soon after an incident.
 
 use crate::limits::{
     DOUBT_TICKS, ELECTION_TICKS, LAYOUT_TICKS, PROBATION_TICKS, REST_FACTOR, REST_TICKS_MAX,
@@ -125,7 +125,7 @@ impl Health {
         // While it ends, all hosts lose each other.
         if node.is_layout_lasting() {
             let (address, why) = (node.address_of(id).map_or("", |it| it), symptom.sentence());
-            log::warn!("other hosts will lead the partitions of {address}: {why}");
+            log::warn!("partitions leave {address}: {why}");
             self.note(node, id, symptom);
             self.publish(node);
             node.end_layout(node.now());
@@ -190,11 +190,21 @@ impl Health {
             self.verdicts.len() - 1
         });
         let (verdict, is_planned) = (&mut self.verdicts[place], is_stopping(node, id));
+        let is_first = verdict.incidents == 0;
         // One failure has several symptoms in quick succession.
         verdict.incidents += u32::from(std::mem::take(&mut verdict.calm_ticks) >= ELECTION_TICKS);
-        if is_planned { Symptom::Stops } else { symptom }.sentence().clone_into(&mut verdict.why);
+        if !(is_planned && verdict.rests && verdict.losses > 0) {
+            let cause = if is_planned { Symptom::Stops } else { symptom };
+            cause.sentence().clone_into(&mut verdict.why);
+        }
         verdict.is_silent |= symptom == Symptom::Silent;
-        if !verdict.rests && (symptom != Symptom::Stalls || verdict.incidents >= SICK_INCIDENTS) {
+        let has_failed = match symptom {
+            Symptom::Stalls => verdict.incidents >= SICK_INCIDENTS,
+            // A slow follower can cause that too, so the host keeps its other groups.
+            Symptom::Outvoted => !is_first,
+            _ => true,
+        };
+        if has_failed && !verdict.rests {
             verdict.rests = true;
             verdict.losses += u32::from(!is_planned && !is_common && self.sharers.contains(&id));
         }

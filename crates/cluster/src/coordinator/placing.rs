@@ -38,8 +38,8 @@ pub struct Placing {
 
 /// What each host remembers of the leaders of the groups, in case it has to lead group 0.
 ///
-/// A group that moves loses the messages of its `memory` queues. So a host that returns gets the
-/// groups that it had, and the other hosts keep their own.
+/// A group that moves loses the messages of its `memory` queues. So a host that returns, or its
+/// replacement, gets the groups that it had, and the other hosts keep their own.
 #[derive(Debug, Default)]
 pub struct Homes {
     /// The last layout, and the leader of each group in it.
@@ -51,6 +51,12 @@ pub struct Homes {
 
 impl Homes {
     pub fn follow(&mut self, node: &Node) {
+        for new in node.roster().members.iter().filter(|member| !member.replaces.is_empty()) {
+            self.hosts
+                .iter_mut()
+                .filter(|it| new.replaces.contains(it))
+                .for_each(|it| *it = new.id);
+        }
         let Some(layout) = node.layout().filter(|it| it.id() != self.layout) else { return };
         (self.layout, self.leaders) =
             (layout.id(), layout.leads.iter().map(|it| it.host).collect());

@@ -67,10 +67,11 @@ impl Node {
         stays && self.has_good_disk(id)
     }
 
-    /// Returns the other member that can take over soonest.
+    /// Returns the other member that can take over soonest. One that rests is the second choice.
     pub(crate) fn successor(&self) -> Option<u64> {
         let others = self.roster.voters().map(|voter| voter.id).filter(|id| *id != self.id());
-        let rank = |id: &u64| (self.report_of(*id).is_ready, self.copied_by(*id));
+        let rests = |id: u64| self.of_host.verdicts.iter().any(|it| it.id == id && it.rests);
+        let rank = |id: &u64| (self.report_of(*id).is_ready, !rests(*id), self.copied_by(*id));
         others.filter(|id| self.can_lead(*id)).max_by_key(rank)
     }
 

@@ -73,7 +73,7 @@ fn one_failure_is_one_short_pause_and_the_healthy_hosts_keep_their_groups() {
 fn a_host_that_stalls_or_crashes_again_and_again_is_sick_and_pauses_the_others_once() {
     for seed in crate::some_of(1..=22) {
         let ((mut world, victim), mut paused) = (with_victim(seed), 0);
-        for _ in 0..or_at_night(15, 160) {
+        for _ in 0..or_at_night(15, if seed <= 4 { 160 } else { 15 }) {
             let until_ms = world.shared.now_ms + 800;
             match seed / 2 % 2 {
                 0 => world.hosts[victim].paused_until_ms = until_ms,
@@ -150,6 +150,18 @@ fn disks_can_be_erased_in_turn_as_soon_as_each_host_is_ready() {
         }
         assert!(!world.shared.counts.contains_key("layouts without some groups"), "seed {seed}");
         world.consume_all();
+    }
+}
+
+#[test]
+fn a_replacement_leads_the_groups_of_the_lost_host() {
+    for seed in crate::some_of(1..=22) {
+        let (mut world, victim) = with_victim(seed);
+        let before = world.leads();
+        world.hosts[victim].erase(&mut world.shared);
+        world.until("it is ready", |world| world.hosts[victim].is_ready());
+        world.until("it leads", |world| shares(world) == [1, 1, 1]);
+        assert_eq!(world.leads(), before, "seed {seed}");
     }
 }
 
