@@ -270,6 +270,14 @@ impl Plane {
     }
 }
 
+/// Returns the users of a new plane, and all its quotas.
+fn users_of(config: &PlaneConfig) -> Result<(Registry, Quotas), Rejection> {
+    let quotas = Quotas::new(&config.quotas, config.partitions().count())?;
+    let users = Registry::new(config.users.as_deref(), quotas.clone())?;
+    let quotas = users.table().quotas.clone().unwrap_or(quotas);
+    Ok((users, quotas))
+}
+
 impl Drop for Plane {
     fn drop(&mut self) {
         // A panic of a shard ends the process, so there is no error to report here.
@@ -356,10 +364,7 @@ impl Starting {
             None => config.gateway_ports,
         };
         let shard_addresses: Vec<_> = ports.own.iter().map(Listener::address).collect();
-        let wrong = |why: Rejection| StartError::Config(why.sentence);
-        let quotas = Quotas::new(&config.quotas, config.partitions().count()).map_err(wrong)?;
-        let users = Registry::new(config.users.as_deref(), quotas.clone()).map_err(wrong)?;
-        let quotas = users.table().quotas.clone().unwrap_or(quotas);
+        let (users, quotas) = users_of(config).map_err(|why| StartError::Config(why.sentence))?;
         let reception = Reception {
             token: config.token.clone(),
             users: users.table(),

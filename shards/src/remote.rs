@@ -16,7 +16,7 @@
 //!  users               | number u16 | bytes of the name u32 | name | ...
 //! ```
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
@@ -32,6 +32,7 @@ use crate::machine::doorbell::Doorbell;
 use crate::machine::linux::LinuxSocket;
 use crate::origin::{Identity, UserId};
 use crate::path::handoff::{ENTRY_BYTES, Handoff, Handoffs, first_entry, set_identity};
+use crate::queue::QuotaUse;
 use crate::queue::partitions::Partitions;
 use crate::queue::{self, Late};
 use crate::stats::ShardStats;
@@ -180,10 +181,13 @@ impl Outlet {
         }
         let stats = &self.ends.stats[self.ends.local.clone()];
         let renames = stats.iter().map(|stats| stats.renames.get()).sum();
+        let have_begun = stats.iter().all(|stats| stats.turns.get() > 0);
         if std::mem::replace(&mut self.renames, renames) != renames || reports {
             self.write_figures(&mut first);
             let mut usage = Vec::new();
-            self.write_usage(&mut usage, &users);
+            if have_begun {
+                self.write_usage(&mut usage, &users);
+            }
             if usage != self.usage || self.reports.is_multiple_of(REPORTS_PER_REPEAT) {
                 first.extend_from_slice(&usage);
             }
@@ -408,11 +412,26 @@ impl Inlet {
         Ok(())
     }
 
-    /// Ignores quotas that this host does not have.
+    /// Lets the queues of the other host count for quotas before its first report.
+    pub(crate) fn assume(&self, all: &[QuotaUse]) {
+        let (Ends { remote, partitions, .. }, users) = (&self.ends, self.ends.users());
+        for held in all {
+            let shard = partitions.shard(held.partition.into());
+            // A shard reports the usage of all its partitions as that of the first.
+            let first = partitions.of_shard(shard).next().filter(|_| remote.contains(&shard));
+            if let Some((first, quotas)) = first.zip(users.quotas.as_ref()) {
+                quotas.add(QuotaUse { partition: first as u8, ..*held });
+            }
+        }
+    }
+
+    /// Ignores quotas that only one of the hosts has.
     fn note_usage(&self, body: &[u8]) -> Result<(), Rejection> {
-        let (mut reader, users) = (Reader::new(body), self.ends.users());
+        let (mut reader, users, mut named) =
+            (Reader::new(body), self.ends.users(), BTreeSet::new());
         while !reader.is_empty() {
             let (partition, quota) = (usize::from(reader.u8()?), reader.u64()?);
+            named.insert(quota);
             let held = [reader.u64()?, reader.u64()?];
             if !self.ends.remote.contains(&self.ends.partitions.shard(partition)) {
                 return Err(UNKNOWN);
@@ -424,6 +443,12 @@ impl Inlet {
             let figures =
                 quotas.filter(|it| it.0 == quota).flat_map(|it| it.1.into_iter().zip(held));
             figures.for_each(|(figure, value)| figure.set(value));
+        }
+        for first in
+            self.ends.remote.clone().flat_map(|it| self.ends.partitions.of_shard(it).next())
+        {
+            let quotas = users.quotas.iter().flat_map(|quotas| quotas.of_partition(first));
+            quotas.filter(|it| !named.contains(&it.0)).flat_map(|it| it.1).for_each(|it| it.set(0));
         }
         Ok(())
     }

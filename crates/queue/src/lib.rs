@@ -67,6 +67,6 @@ pub use self::state::groups::GroupNumber;
 pub use self::state::leases::{Consumer, Late};
 pub use self::state::placements::{Admission, Stored};
 pub use self::state::queue::KnownToPlane;
-pub use self::state::quota::{Quota, Quotas, Scope};
+pub use self::state::quota::{Quota, QuotaUse, Quotas, Scope};
 pub use self::state::reserve::RetryRoom;
 pub use self::store::{Store, StoreConfig};

@@ -148,7 +148,7 @@ fn restore(
             ready.send(Ok(Restored::default())).ok()?;
             let restored = shard.follow_for(&feed.archive, &feed.sections, feed.created_ms);
             ready.send(Ok(restored)).ok()?;
-            let Lead { begin, shift_ns, place, stores } = feed.begin.recv().ok()?;
+            let Lead { begin, shift_ns, place, stores, together } = feed.begin.recv().ok()?;
             shard.world().shift_clock(shift_ns);
             if let Some(place) = place {
                 let of_other_hosts;
@@ -158,6 +158,7 @@ fn restore(
                 gateway.into_iter().for_each(|gateway| shard.open_gateway(gateway));
             }
             shard.begin_to_serve(begin);
+            together.wait();
             shard.begin_to_watch_clock();
         }
     }

@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::Duration;
 
-use super::{PlaneConfig, Sections};
+use super::{PlaneConfig, Sections, users_of};
 use crate::machine::parcel::Parcel;
 use crate::machine::{clock, heap};
 use crate::queue::Store;
@@ -93,7 +93,9 @@ impl GroupStores {
         all: impl Iterator<Item = &'a mut Self>,
         config: &PlaneConfig,
     ) -> Restored {
-        Restored::of(all.flat_map(Self::stores), config.first_id_number)
+        // The start of the plane reports a wrong configuration.
+        let quotas = users_of(config).ok().map(|(_, quotas)| quotas);
+        Restored::of(all.flat_map(Self::stores), config.first_id_number, quotas.as_ref())
     }
 
     /// Drops the stores, and names the messages in the log that no other store has.

@@ -4,7 +4,7 @@
 //!
 //! In a split cluster they stay empty, and get the [`GroupStores`] of a layout when it begins.
 
-use std::sync::Arc;
+use std::sync::{Arc, Barrier};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 
 use bytes::Bytes;
@@ -31,6 +31,8 @@ pub struct Lead {
     pub place: Option<Place<LinuxSocket>>,
     /// Its stores, if the cluster is split.
     pub(super) stores: Vec<Parcel>,
+    /// No shard accepts a put before all have published their usage of quotas.
+    pub(super) together: Arc<Barrier>,
 }
 
 /// Shards that apply changes and serve no clients. Dropping it stops them.
@@ -145,18 +147,21 @@ impl Standby {
         if hosts.addresses.len() > 1 || partitions.is_split() {
             let doorbells: Vec<_> = plane.shards.iter().map(|it| it.doorbell.clone()).collect();
             let all = remote::connect(hosts, partitions, (&doorbells, &plane.users));
+            all.1.iter().for_each(|remote| remote.inlet.assume(&known.held));
             plane.stats = all.0[0].stats.clone();
             (places, remotes) = (all.0.into_iter(), all.1);
         }
         let mut groups = Vec::from_iter(self.groups.into_iter().map(|it| it.parcels.into_iter()));
+        let together = Arc::new(Barrier::new(self.begins.len()));
         for ((to, shard), proposer) in self.begins.iter().zip(&plane.shards).zip(proposers) {
             proposer.wake_with(shard.doorbell.clone());
             let destination =
                 Destination::Cluster { proposer, first_id_number, archive: self.archive.clone() };
             let begin = Begin { destination, known: known.clone() };
             let stores = groups.iter_mut().filter_map(Iterator::next).collect();
-            // A shard that has ended meanwhile is reported when its thread is joined.
-            let _ = to.send(Lead { begin, shift_ns, place: places.next(), stores });
+            let (place, together) = (places.next(), together.clone());
+            // A shard ends before this only by a panic, which ends the process.
+            let _ = to.send(Lead { begin, shift_ns, place, stores, together });
         }
         (plane, remotes)
     }

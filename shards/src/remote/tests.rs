@@ -126,6 +126,11 @@ fn figures_follow_with_reports_and_renames_at_once() {
     let users = [one.users.clone(), other.users.clone()];
     let [held, copied] = users.each_ref().map(|it| it.quotas.as_ref().expect("quotas"));
     (1..).zip(held.of_partition(0)).for_each(|(count, (_, [messages, _]))| messages.set(count));
+    let (quota, [messages, _]) = copied.of_partition(0).next().expect("one quota");
+    other.remote(0).inlet.assume(&[QuotaUse { quota, messages: 7, ..QuotaUse::default() }]);
+    other.receive(0, &one.bytes_for(1, true)).expect("valid");
+    assert_eq!(messages.get(), 7, "shards report their usage only after their first turn");
+    stats.iter().for_each(|it| it.turns.add(1));
     stats[1].syncs.add(5);
     other.receive(0, &one.bytes_for(1, true)).expect("valid");
     assert_eq!(copy[1].syncs.sum_ns(), 5);

@@ -17,7 +17,7 @@ use crate::path::operations::among::{Change, Part};
 use crate::path::perform::Performer;
 use crate::queue::ids::NS_PER_NUMBER;
 use crate::queue::stores::{Bundle, Stores};
-use crate::queue::{GroupsOfPart, Now, Store};
+use crate::queue::{GroupsOfPart, Now, QuotaUse, Quotas, Store};
 use crate::remote::Place;
 use crate::replication::Proposer;
 use crate::storage::StorageError;
@@ -252,7 +252,11 @@ impl<W: World> Shard<W> {
     /// Summarizes the changes that this shard has applied, for the start of all shards.
     pub fn restored(&mut self, created_ms: u64) -> Restored {
         self.performer.data_created_ms = Some(created_ms);
-        Restored::of(self.performer.stores.iter(), self.config.first_id_number)
+        Restored::of(
+            self.performer.stores.iter(),
+            self.config.first_id_number,
+            self.config.quotas.as_ref(),
+        )
     }
 
     /// Turns the shard into a shard of a plane that spans several hosts. It keeps the queues of the
@@ -308,6 +312,7 @@ impl<W: World> Shard<W> {
             }
             store.count_all_as_used(now);
             store.continue_ids_at(number);
+            store.publish_usage();
         });
         if partitions.is_split() && self.config.shard == 0 {
             // The first proposal has all bindings, so it is needed even if there are none.
@@ -376,11 +381,16 @@ pub struct Restored {
 
 impl Restored {
     /// Summarizes some stores. `id_number` is that of [`Known`].
-    pub(crate) fn of<'a>(stores: impl Iterator<Item = &'a Store>, id_number: u64) -> Self {
+    pub(crate) fn of<'a>(
+        stores: impl Iterator<Item = &'a Store>,
+        id_number: u64,
+        quotas: Option<&Quotas>,
+    ) -> Self {
         let (mut known, mut time) = (Known { id_number, ..Known::default() }, Now::default());
         for store in stores {
             time = std::cmp::max_by_key(time, store.time(), |time| time.ns);
             known.used.extend(store.used_partition());
+            known.held.extend(quotas.into_iter().flat_map(|it| store.use_of(it)));
             let mut parts = store.further_parts();
             for (queue, all) in store.all_known_to_plane() {
                 for (pattern, number) in &all.patterns {
@@ -415,6 +425,8 @@ pub struct Known {
     pub parts: BTreeMap<QueueId, (GroupsOfPart, Vec<u8>)>,
     /// The partitions that have ever had a queue.
     pub used: BTreeSet<u8>,
+    /// What the partitions hold under quotas. It counts until their hosts report newer figures.
+    pub held: Vec<QuotaUse>,
     /// The first number in the ids of parts that replace lost ones; 0 if `used` is incomplete.
     pub id_number: u64,
 }
@@ -428,6 +440,7 @@ impl Known {
             all.changes.append(&mut known.changes);
             all.parts.append(&mut known.parts);
             all.used.append(&mut known.used);
+            all.held.append(&mut known.held);
         }
         Arc::new(all)
     }

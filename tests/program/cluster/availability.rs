@@ -6,6 +6,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use ringway_client::Code;
 use serde_json::Value;
 
 use super::{Cluster, until};
@@ -72,6 +73,31 @@ fn a_replacement_is_ready_only_with_all_its_groups() {
         });
         let stored = Vec::from_iter(members.iter().map(|it| it["stored_groups"].to_string()));
         assert_eq!(stored, ["[1,2,3]"; 3]);
+    });
+}
+
+#[test]
+fn a_full_quota_stays_full_while_layouts_change() {
+    let cluster = Cluster::of(3, &["--quota", "few/=12,0"]);
+    let client = cluster.client();
+    let declare = |number| client.declare(&format!("few/{number}"), None).expect("declared");
+    let queues = Vec::from_iter((0..12).map(declare));
+    queues.iter().for_each(|queue| _ = client.put(*queue, &["held"]).expect("there is room"));
+    let (first, lead) = (cluster.ip(0), format!("lead {}", cluster.ip(1)));
+    let changes = thread::spawn(move || {
+        for change in ["balance", "split 3", &lead, "balance"] {
+            until(change, || super::ask(&first, change).code == Some(0));
+        }
+    });
+    for queue in queues.iter().cycle().take_while(|_| !changes.is_finished()) {
+        client.put(*queue, &["more"]).expect_err("the quota is full");
+    }
+    changes.join().expect("all changes succeed");
+    until("the quota is the cause", || {
+        client.put(queues[0], &["more"]).is_err_and(|it| it.code() == Some(Code::QuotaExceeded))
+    });
+    until("it has room again", || {
+        client.purge(queues[0]).is_ok() && client.put(queues[1], &["more"]).is_ok()
     });
 }
 

@@ -1,6 +1,8 @@
 //! Counts the usage of queues against quotas, deletes unused queues, and keeps the facts about them
 //! that all shards need.
 
+use std::collections::BTreeMap;
+
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::{QueueId, Rejection, SpreadOrder};
 
@@ -8,7 +10,8 @@ use crate::clock::Now;
 use crate::log::changes::{Change, List};
 use crate::log::timers::Timer;
 use crate::state::queue::{KnownToPlane, Queue};
-use crate::state::quota::{Ledger, Quotas};
+use crate::state::quota::{Ledger, QuotaUse, Quotas};
+use crate::state::workflows::Workflows;
 use crate::store::Store;
 
 /// The facts about this store's queues that every shard of the plane needs: their bindings and
@@ -144,13 +147,24 @@ impl Store {
         for id in changed.drain(..) {
             let Ok(queue) = self.catalog.get_mut(id) else { continue };
             queue.rare().stirred = false;
-            let scheduled = queue.control.as_ref().map_or(0, |it| it.schedules.bytes());
-            let flow = self.workflows.all.get(&(id.slot() as u32));
-            let instances = flow.map_or(0, |entry| entry.workflow.open_bytes());
-            let held = (queue.logs.live(), queue.used_bytes() + scheduled + instances);
+            let held = held_by(queue, &self.workflows);
             ledger.publish(queue, held);
         }
         ledger.changed = changed;
+    }
+
+    /// Returns what the queues hold under the quotas of a plane that has yet to begin.
+    pub fn use_of(&self, quotas: &Quotas) -> Vec<QuotaUse> {
+        let (mut all, partition) = (BTreeMap::new(), self.catalog.shard());
+        for queue in self.catalog.iter().take_while(|_| !quotas.is_empty()) {
+            let (messages, bytes) = held_by(queue, &self.workflows);
+            for quota in quotas.hashes_for(queue.name.as_str()) {
+                let none = QuotaUse { partition, quota, ..QuotaUse::default() };
+                let sum = all.entry(quota).or_insert(none);
+                (sum.messages, sum.bytes) = (sum.messages + messages, sum.bytes + bytes);
+            }
+        }
+        all.into_values().collect()
     }
 
     /// Refuses a put if it would exceed one of the quotas that apply to its queue.
@@ -250,4 +264,12 @@ impl Store {
             self.wheel.disarm(timer);
         }
     }
+}
+
+/// Returns the messages and bytes of a queue that count for quotas.
+fn held_by(queue: &Queue, workflows: &Workflows) -> (u64, u64) {
+    let scheduled = queue.control.as_ref().map_or(0, |it| it.schedules.bytes());
+    let flow = workflows.all.get(&(queue.id.slot() as u32));
+    let instances = flow.map_or(0, |entry| entry.workflow.open_bytes());
+    (queue.logs.live(), queue.used_bytes() + scheduled + instances)
 }

@@ -14,7 +14,7 @@
 //! and take. A queue that is spread over shards is never deleted, because one part does not know
 //! whether the other parts are in use.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -113,6 +113,19 @@ struct Usage {
     bytes: Figure,
 }
 
+/// What the queues of one partition hold under one quota.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct QuotaUse {
+    /// The partition.
+    pub partition: u8,
+    /// The hash that identifies the quota on all hosts.
+    pub quota: u64,
+    /// The number of messages.
+    pub messages: u64,
+    /// Their bytes.
+    pub bytes: u64,
+}
+
 /// The queues to which a quota applies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Under {
@@ -203,6 +216,22 @@ impl Quotas {
     pub fn of_partition(&self, partition: usize) -> impl Iterator<Item = (u64, [&Figure; 2])> {
         let usage = self.usage.get(partition).into_iter().flatten();
         self.names.iter().zip(usage).map(|(name, it)| (*name, [&it.messages, &it.bytes]))
+    }
+
+    /// Adds to the usage of a partition that no shard of this host runs.
+    pub fn add(&self, held: QuotaUse) {
+        let figures = self.of_partition(held.partition.into());
+        for (_, [messages, bytes]) in figures.filter(|it| it.0 == held.quota) {
+            self.note_used(held.partition.into());
+            messages.add(held.messages);
+            bytes.add(held.bytes);
+        }
+    }
+
+    /// Returns the hashes of the quotas that apply to a name.
+    pub(crate) fn hashes_for(&self, name: &str) -> BTreeSet<u64> {
+        let rules = self.rules.iter().zip(&*self.names);
+        rules.filter(|(rule, _)| rule.applies_to(name)).map(|(_, hash)| *hash).collect()
     }
 
     /// Makes the usage of a partition count from now on.
