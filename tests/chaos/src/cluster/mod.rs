@@ -179,7 +179,7 @@ impl Run<'_> {
             println!("{seconds:8.1} s  {name}: host {host}, while host {leader} leads{under_way}");
             *self.report.faults.entry(fault).or_default() += 1;
             let before = self.hosts.received_bytes()?;
-            let probe = Probe::start(&self.hosts, fault, host);
+            let probe = Probe::start(&self.hosts, fault, host)?;
             faults::cause((fault, host), &mut self.hosts, &mut self.chance, || {
                 member::await_work(members)
             })?;

@@ -9,6 +9,7 @@ use ringway_client::{Client, Options, QueueOptions};
 
 use super::groups::{list, name_in};
 use super::hosts::{Hosts, ip};
+use crate::crew::insist;
 use crate::fault::Fault;
 
 /// The longest pauses on an idle machine.
@@ -33,17 +34,19 @@ pub struct Probe {
 
 impl Probe {
     /// Begins to put, if the fault has a limit, and both the victim and another host lead groups.
-    pub fn start(hosts: &Hosts, fault: Fault, victim: usize) -> Option<Self> {
-        limit_of(fault)?;
+    pub fn start(hosts: &Hosts, fault: Fault, victim: usize) -> Result<Option<Self>, String> {
         let leads = list(&hosts.status["members"]).iter().filter_map(|member| {
             Some((hosts.host_at(&member["address"])?, member["groups"][0].as_u64()? as usize))
         });
         let mut leads = BTreeMap::from_iter(leads);
-        let (host, group) = leads.remove(&victim).and(leads.pop_first())?;
-        let client = Client::new(&ip(host), &Options::default());
+        let healthy = limit_of(fault).and(leads.remove(&victim)).and(leads.pop_first());
+        let Some(((host, group), groups)) = healthy.zip(hosts.groups) else { return Ok(None) };
+        let client = Client::new(&format!("{}:7311", ip(host)), &Options::default());
         let options = QueueOptions { dedup_ms: 30_000, ..QueueOptions::default() };
-        let name = name_in("chaos/pauses", group, hosts.groups?.into());
-        let (queue, (stop, stopped)) = (client.declare(&name, Some(options)).ok()?, channel());
+        let name = name_in("chaos/pauses", group, groups.into());
+        let queue = insist(|| client.declare(&name, Some(options)));
+        let queue = queue.map_err(|error| format!("the probe gets no queue: {error}"))?;
+        let (stop, stopped) = channel();
         let gaps = thread::spawn(move || {
             let (mut gaps, mut last) = (Vec::new(), Instant::now());
             while stopped.recv_timeout(BETWEEN_PUTS) == Err(RecvTimeoutError::Timeout) {
@@ -56,7 +59,7 @@ impl Probe {
             _ = client.delete(queue);
             gaps
         });
-        Some(Self { fault, stop, gaps })
+        Ok(Some(Self { fault, stop, gaps }))
     }
 }
 
