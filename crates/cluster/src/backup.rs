@@ -43,6 +43,8 @@ const NO_CUT: &str = "the cluster has found no common end of its Raft groups tha
     `ringway cluster ls` shows whether it serves, and whether this host is behind; if its hosts \
     store different groups, begin the backups at the same time, on hosts that have all groups \
     together";
+const LATE: &str = "this copy belongs to the backups that other hosts have made within the last \
+    minute, and lacks the changes since then";
 
 /// Returns how the partitions of a host's directory are split, if they are.
 pub fn split_of(directory: &Path) -> Option<Split> {
@@ -104,7 +106,10 @@ pub fn back_up(
         add_report(&mut whole, (split, group), Snapshot::open(&copy).map(|it| it.check()));
     }
     groups::list(&own, &replicas)?;
-    create(&own, OUTDATED, &Cut { ends: Vec::new(), ..cut }.encode_to_vec())?;
+    if !cut.late.is_empty() {
+        whole.warnings.push(StorageError::at(target)(Error::other(LATE)).into());
+    }
+    create(&own, OUTDATED, &Cut { ends: Vec::new(), late: Vec::new(), ..cut }.encode_to_vec())?;
     let complete = || {
         let names = fs::read_dir(&own)?.map(|entry| Ok(entry?.file_name()));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;

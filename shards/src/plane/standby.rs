@@ -4,8 +4,8 @@
 //!
 //! In a split cluster they stay empty, and get the [`GroupStores`] of a layout when it begins.
 
-use std::sync::{Arc, Barrier};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
+use std::sync::{Arc, Barrier};
 
 use bytes::Bytes;
 

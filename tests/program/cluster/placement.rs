@@ -278,6 +278,9 @@ fn the_archives_of_two_hosts_with_all_groups_restore_a_cluster_of_four() {
         assert!(backup.wait().expect("it ends").success());
         fs::remove_dir(room).expect("the backup has left nothing there");
     }
+    let late = format!("{}-late", cluster.data(2));
+    let said = run(&["data", "backup", &cluster.data(2), &late]).well();
+    assert!(said.contains("lacks the changes since then"), "{said}");
     (0..4).for_each(|host| cluster.erase(host));
     for data in &both {
         fs::create_dir(data).expect("the test's own folder");
@@ -285,7 +288,9 @@ fn the_archives_of_two_hosts_with_all_groups_restore_a_cluster_of_four() {
             Command::new("tar").args(["-xf", &format!("{data}.tar"), "-C", data]).status();
         assert!(unpacked.expect("every Debian has tar").success());
     }
-    assert!(run(&["data", "merge", &both[0], &both[1]]).well().contains("has all Raft groups"));
+    assert!(
+        run(&["data", "merge", &both[0], &both[1], &late]).well().contains("has all Raft groups")
+    );
     cluster.start(0);
     cluster.ask(0, "recover --accept-data-loss").well();
     (1..=GROUPS).for_each(|group| cluster.check_backlog(group, 0));

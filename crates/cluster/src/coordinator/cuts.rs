@@ -138,7 +138,8 @@ impl Backup {
         let cut = node.leader().and_then(|leader| node.host_report(leader)?.cut.as_ref());
         let is_for_it = |cut: &&Cut| cut.tokens.iter().chain(&cut.late).any(|it| *it == self.token);
         if let Some(cut) = cut.filter(|_| !self.is_answered).filter(is_for_it) {
-            let mut cut = Cut { late: Vec::new(), is_open: false, ..cut.clone() };
+            let late = cut.late.iter().copied().filter(|it| *it == self.token).collect();
+            let mut cut = Cut { late, is_open: false, ..cut.clone() };
             let stored = stored_groups(node, node.id());
             let others = (1..).zip(&mut cut.ends).filter(|(group, _)| !stored.contains(group));
             others.for_each(|(_, end)| *end = End::default());

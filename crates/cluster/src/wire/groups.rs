@@ -121,7 +121,7 @@ pub struct Cut {
     /// Whether the backups of further hosts may still get it, so that these keep their logs.
     #[prost(bool, tag = 3)]
     pub is_open: bool,
-    /// Those that did.
+    /// Those that did. A backup gets only its own token here.
     #[prost(fixed64, repeated, tag = 4)]
     pub late: Vec<u64>,
 }
