@@ -5,11 +5,11 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use ringway_chaos::crew::insist;
 use ringway_client::{Client, Options, QueueOptions};
 
 use super::groups::{list, name_in};
 use super::hosts::{Hosts, ip};
-use crate::crew::insist;
 use crate::fault::Fault;
 
 /// The longest pauses on an idle machine.
