@@ -214,6 +214,24 @@ def backlog(cluster: Cluster, messages: int, rounds: int) -> None:
     print(f"CPU time of a failover: {empty:.3f} s, and {full:.3f} s with {total} keyed messages")
 
 
+def costs(programs: list[str], groups: int, rounds: int) -> None:
+    """Prints the idle CPU time and the throughput of some programs, which take turns."""
+    load = "load --batch 256 --queues 48 --connections 12 --pipeline 8 --duration 4s --json"
+    rows: dict[str, list[tuple[float, float]]] = {}
+    for program in programs * rounds:
+        with cluster_of(program, groups) as cluster:
+            cluster.arrange(HEALTHY)
+            time.sleep(5)
+            before = cluster.cpu_seconds(*cluster.hosts)
+            time.sleep(10)
+            idle = (cluster.cpu_seconds(*cluster.hosts) - before) / 10
+            rate = json.loads(cluster.run(load))["messages_per_second"]
+            rows.setdefault(program, []).append((idle, rate))
+    for program, row in rows.items():
+        idle, rate = map(median, zip(*row, strict=True))
+        print(f"{program}: three idle hosts use {idle:.2%} of a core; {rate:,.0f} messages/s")
+
+
 def main() -> None:
     """Gives each measurement a new cluster."""
     names = ["events", "stalls", "crashes", "backlog"]
@@ -224,7 +242,10 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=4)
     parser.add_argument("--seconds", type=float, default=600, help="of stalls and of crashes")
     parser.add_argument("--messages", type=int, default=5_000_000, help="of the backlog")
+    parser.add_argument("--against", metavar="PROGRAM", help="compare only the costs with it")
     flags = parser.parse_args()
+    if flags.against:
+        return costs([flags.program, flags.against], flags.groups, flags.rounds)
     for name in flags.only:
         with cluster_of(flags.program, flags.groups) as cluster:
             if name == "events":
