@@ -7,8 +7,9 @@ from math import inf
 from typing import Any
 
 import pytest
-import ringway
 from protocol_page import example
+
+import ringway
 from ringway.core import requests
 from ringway.core.codes import GOODBYE, Code, Kind
 from ringway.core.fields import Fields
