@@ -71,7 +71,7 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 		if err != nil || isClosed(f.conn.closed) {
 			s.detach(f)
 			if d != nil {
-				s.queue.client.spawn(func() { s.returnUnread(d) })
+				s.returnUnread(d)
 			}
 			if err == ErrProtocol {
 				return nil, err
@@ -169,15 +169,9 @@ func (s *Subscription) watch(f *feed) {
 	case <-s.queue.client.ctx.Done():
 		return
 	}
-	var returning sync.WaitGroup
 	for d, _ := f.poll(); d != nil; d, _ = f.poll() {
-		returning.Add(1)
-		go func(d *Delivery) {
-			defer returning.Done()
-			s.returnUnread(d)
-		}(d)
+		s.returnUnread(d)
 	}
-	returning.Wait()
 }
 
 func (s *Subscription) returnUnread(d *Delivery) {
@@ -186,7 +180,7 @@ func (s *Subscription) returnUnread(d *Delivery) {
 	s.mu.Unlock()
 	if !closed {
 		// After an error the messages have returned already, or do so with the end of their lease.
-		d.release(s.queue.client.ctx, 0, len(d.Messages))
+		s.queue.client.spawn(func() { d.release(s.queue.client.ctx, 0, len(d.Messages)) })
 	}
 }
 

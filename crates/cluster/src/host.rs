@@ -33,6 +33,7 @@ use crate::limits::{
     DESCRIPTORS_PER_CLIENT, DESCRIPTORS_PER_THREAD, PIECE_BYTES, QUEUED_ENVELOPES_MAX, SENDERS_MAX,
 };
 use crate::node::NodeConfig;
+use crate::refusals::ELECTING;
 use drive::Event;
 use handoffs::Handoffs;
 use planes::Planes;
@@ -59,8 +60,6 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-const NOT_YET: Rejection =
-    Rejection::new(Code::Draining, "the cluster is electing or starting its leader: try again");
 const CROWDED: Rejection =
     Rejection::new(Code::TooManyConnections, "this host passes on as many connections as it may");
 
@@ -297,7 +296,7 @@ impl dispatch::Proxy for Handle {
         self.stands_in.then(|| match *self.route.borrow() {
             Route::Refuse(why) => why,
             Route::Leader(_) if self.clients.is_crowded() => CROWDED,
-            _ => self.ailment.borrow().unwrap_or(NOT_YET),
+            _ => self.ailment.borrow().unwrap_or(ELECTING),
         })
     }
 }

@@ -14,7 +14,8 @@ pub const NO_MAJORITY: Rejection = unavailable(
     "this host reaches no majority of its cluster: `ringway cluster ls` shows the missing hosts, \
      and its log why; if they are lost, see `ringway cluster recover`",
 );
-pub const ELECTING: Rejection = unavailable("the hosts are electing a leader: try again");
+pub const ELECTING: Rejection =
+    unavailable("the cluster is electing or starting its leader: try again");
 pub const NO_GROUP_LEADER: Rejection = unavailable(
     "some partitions have no leader, because their Raft group has no majority: see `ringway \
      cluster ls`",

@@ -247,9 +247,7 @@ class Link:
         self.flight[self._number] = ticket
         self._fence = ticket if ticket.is_fence else None
         request = ticket.request
-        body = request.renew() if request.renew else request.body
-        if ticket.sendings > 1 and request.kind == Kind.TAKE:
-            body = requests.take_with_wait(body, request.wait - (now - ticket.first_sent))
+        body = request.renew(now - ticket.first_sent) if request.renew else request.body
         return frame(request.kind, self._number, body)
 
     def lost(self, error: RingwayError, now: float) -> None:

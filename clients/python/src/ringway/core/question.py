@@ -42,7 +42,8 @@ class Question:
         self.is_given_up = False
         # A job may run twice anyway, and its caller gets one result.
         self.put = requests.put(queue, [_record(job, deadline)], repeat_for=inf)
-        self.put.renew = partial(_body, self.put.body, monotonic(), queue, job, deadline)
+        body = partial(_body, self.put.body, monotonic(), queue, job, deadline)
+        self.put.renew = lambda _: body()
         self.put.unclaimed = self.removal if may_be_held else None
 
     def done(self) -> bool:

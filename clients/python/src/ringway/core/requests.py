@@ -61,8 +61,8 @@ class Request(Generic[T]):
     none, the request is not sent and returns None."""
     sleeps: bool = False
     """Whether it sleeps in the server until an event, without counting as in flight there."""
-    renew: Callable[[], bytes] | None = None
-    """Makes the body at each sending, if that has a time which counts from then."""
+    renew: Callable[[float], bytes] | None = None
+    """Makes a body that changes with time. It gets the seconds since the first sending."""
 
     def then(
         self,
@@ -86,6 +86,7 @@ class Request(Generic[T]):
             self.fallback.then(change) if self.fallback else None,
             self.version,
             self.sleeps,
+            self.renew,
         )
 
 
@@ -174,12 +175,13 @@ def take(
     body = struct.pack("<QIIIIIB3x", queue, number, bytes_max, *times, group, bool(acknowledged))
     repeat_for = 0 if acknowledged else inf
     read, partition = replies.read_delivery, partition_of_id(queue)
-    return Request(Kind.TAKE, body, read, partition, repeat_for, times[0] / 1000)
+    renew = partial(_with_rest_of_wait, body, times[0]) if times[0] else None
+    return Request(Kind.TAKE, body, read, partition, repeat_for, times[0] / 1000, renew=renew)
 
 
-def take_with_wait(body: bytes, seconds: float) -> bytes:
-    """The body of a take that is repeated, and has only this time left to wait."""
-    return body[:16] + struct.pack("<I", max(round(seconds * 1000), 0)) + body[20:]
+def _with_rest_of_wait(body: bytes, wait_ms: int, seconds: float) -> bytes:
+    """The body of a take that has already waited for so many seconds."""
+    return body[:16] + struct.pack("<I", max(wait_ms - round(seconds * 1000), 0)) + body[20:]
 
 
 def subscribe(

@@ -131,8 +131,8 @@ class Pool:
             return requests.subscribe(queue, group, self._credit, self._credit_bytes, lease=lease)
 
         first, old = request(limits.POOL_LEASE_SECONDS), request(limits.OLD_POOL_LEASE_SECONDS)
-        first.renew = lambda: request(limits.POOL_LEASE_SECONDS).body
-        old.renew = lambda: request(limits.OLD_POOL_LEASE_SECONDS).body
+        first.renew = lambda _: request(limits.POOL_LEASE_SECONDS).body
+        old.renew = lambda _: request(limits.OLD_POOL_LEASE_SECONDS).body
         self.channel.engine.at_part(first, queue, any_part() % description.parts)
         first.version, first.fallback, old.partition = 6, old, first.partition
         self._feed = _Feed(first, opened, self._accept, self._detach, self._lose_feed)
