@@ -196,6 +196,7 @@ impl Coordinator {
         let Self { node, requests, hosting, summaries, backup, readiness, health, homes, lead } =
             self;
         lead.follow_term(node, health);
+        hosting.report_news(node);
         node.take_proposals();
         node.is_split().then(|| node.tell_of_parting());
         health.hear_news(node);

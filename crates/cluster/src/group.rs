@@ -33,7 +33,9 @@ pub struct Steer {
     pub(crate) pause: Option<u64>,
     /// Whether a backup needs the entries of its cut.
     pub(crate) keeps_logs: bool,
-    /// Whether the host has lost the leader of group 0, so that no layout can use its offers.
+    /// Whether the host knows no leader of group 0 at the moment.
+    pub(crate) lacks_coordinator: bool,
+    /// Whether that has lasted so long that no layout can use its offers.
     pub(crate) is_cut_off: bool,
     pub(crate) is_stopping: bool,
     pub(crate) excluded: Option<Rejection>,
@@ -122,6 +124,10 @@ impl Group {
             move_rate: steer.roster.split.as_ref().map_or(0, |split| split.move_rate()),
             keeps_logs: steer.keeps_logs,
         });
+        if steer.lacks_coordinator != self.steer.lacks_coordinator {
+            node.host_report_mut().lacks_coordinator = steer.lacks_coordinator;
+            node.report_now();
+        }
         self.steer = steer;
         self.campaign_if_due();
     }
@@ -189,9 +195,15 @@ impl Group {
         self.node.roster().voters().find(|voter| voter.host() == *host).map(|voter| voter.id)
     }
 
+    /// A host that is cut off only hands over to one that is not. Otherwise the lead would go round
+    /// without a pause while group 0 has no leader, and this load would prevent its election.
     fn hand_over_if_wished(&mut self) {
         if self.node.is_leader() {
-            let to = if self.steer.is_cut_off { self.node.successor() } else { self.wish() };
+            let is_better = |id: &u64| !self.node.report_of(*id).lacks_coordinator;
+            let to = match self.steer.is_cut_off {
+                true => self.node.successor().filter(is_better),
+                false => self.wish(),
+            };
             let to = to.filter(|to| *to != self.node.id() && self.node.can_lead(*to));
             to.into_iter().for_each(|to| self.node.move_lead(to));
         }

@@ -242,6 +242,9 @@ pub struct Report {
     /// The term of that leader.
     #[prost(uint64, tag = 44)]
     pub verdicts_term: u64,
+    /// In a further group: whether its host knows no leader of group 0.
+    #[prost(bool, tag = 45)]
+    pub lacks_coordinator: bool,
 }
 
 /// What the leader holds against a member. The next leader continues with it.

@@ -44,6 +44,8 @@ pub struct Hosting {
     /// What the open groups have last said, and what they were last told.
     states: BTreeMap<u8, GroupState>,
     steer: Option<Steer>,
+    /// Whether the other hosts have to learn of one of these states.
+    has_news: bool,
     output: ForGroups,
 }
 
@@ -119,9 +121,12 @@ impl Hosting {
         }
         let before = self.states.insert(group, state);
         self.sum_up(node);
-        if before.is_none_or(|it| (it.report, it.is_full) != now) {
-            node.report_now();
-        }
+        self.has_news |= before.is_none_or(|it| (it.report, it.is_full) != now);
+    }
+
+    /// Sends one report for all states that have changed since the last turn.
+    pub fn report_news(&mut self, node: &mut Node) {
+        std::mem::take(&mut self.has_news).then(|| node.report_now());
     }
 
     /// Returns true once the directories of the groups exist.
@@ -162,6 +167,7 @@ impl Hosting {
             lost: lost_hosts(node).collect(),
             pause: of_leader.map(|report| report.pause),
             keeps_logs: backup.is_under_way() || of_leader.is_some_and(may_be_copied),
+            lacks_coordinator: node.leader().is_none(),
             is_cut_off: node.ticks_without_leader() > 2 * LAYOUT_TICKS,
             is_stopping: node.is_stopping(),
             excluded: node.excluded(),

@@ -132,7 +132,7 @@ impl Driver {
                 front.surveys.send_replace(Arc::new(coordinator.survey(front.monitor.read())));
             }
         }
-        while let Some(event) = self.next_event(context) {
+        for event in Self::events(&mut self.local, &mut self.inbox, context) {
             match event {
                 Event::Received(envelope) => coordinator.receive(*envelope),
                 Event::Unreachable(address, why) => coordinator.unreachable(&address, &why),
@@ -165,14 +165,24 @@ impl Driver {
         if coordinator.has_stopped() { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
-    /// Returns the next event for the node. Tokio gives none after 128 in a turn.
-    fn next_event(&mut self, context: &mut Context<'_>) -> Option<Event> {
+    /// Returns the events for the node. Tokio gives none after 128 in a turn, so the two sources
+    /// alternate: busy groups must not keep the coordinator from hearing other hosts.
+    fn events<'a>(
+        local: &'a mut mpsc::UnboundedReceiver<Event>,
+        inbox: &'a mut mpsc::Receiver<Event>,
+        context: &'a mut Context<'_>,
+    ) -> impl Iterator<Item = Event> {
         let ready = |event| if let Poll::Ready(event) = event { event } else { None };
-        ready(self.local.poll_recv(context)).or_else(|| ready(self.inbox.poll_recv(context)))
+        std::iter::repeat_with(move || {
+            [local.poll_recv(context), inbox.poll_recv(context)].map(ready)
+        })
+        .take_while(|pair| pair.iter().any(Option::is_some))
+        .flatten()
+        .flatten()
     }
 
     fn turn_of_group(&mut self, group: &mut Group, context: &mut Context<'_>) {
-        while let Some(event) = self.next_event(context) {
+        for event in Self::events(&mut self.local, &mut self.inbox, context) {
             match event {
                 Event::Received(envelope) => group.receive(*envelope),
                 Event::Unreachable(address, why) => group.unreachable(&address, &why),

@@ -71,7 +71,10 @@ impl Node {
     pub(crate) fn successor(&self) -> Option<u64> {
         let others = self.roster.voters().map(|voter| voter.id).filter(|id| *id != self.id());
         let rests = |id: u64| self.of_host.verdicts.iter().any(|it| it.id == id && it.rests);
-        let rank = |id: &u64| (self.report_of(*id).is_ready, !rests(*id), self.copied_by(*id));
+        let rank = |id: &u64| {
+            let report = self.report_of(*id);
+            (!report.lacks_coordinator, report.is_ready, !rests(*id), self.copied_by(*id))
+        };
         others.filter(|id| self.can_lead(*id)).max_by_key(rank)
     }
 

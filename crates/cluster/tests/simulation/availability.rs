@@ -138,6 +138,22 @@ fn a_broken_link_is_named_and_a_dead_host_is_none() {
 }
 
 #[test]
+fn a_group_keeps_its_leader_while_the_cluster_has_no_majority() {
+    for seed in crate::some_of(1..=6) {
+        let mut world = placed(seed, 6);
+        let (own, until_ms) = (world.hosts_of(1), world.shared.now_ms + 12_000);
+        let terms = |it: &World| it.shared.group_leaders.values().next().map(|it| it.len());
+        let before = terms(&world);
+        for host in (0..6).filter(|host| !own.contains(host)) {
+            world.hosts[host].crash(until_ms, &mut world.shared);
+        }
+        world.pass(11_000);
+        assert_eq!(terms(&world), before, "seed {seed}");
+        world.consume_all();
+    }
+}
+
+#[test]
 fn disks_can_be_erased_in_turn_as_soon_as_each_host_is_ready() {
     for seed in crate::some_of(1..=16) {
         let mut world = placed(seed, 3 + seed as usize % 4);

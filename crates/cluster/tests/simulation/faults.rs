@@ -46,6 +46,10 @@ impl World {
             }
             14 if may_wait && chance.once_in(2) => self.outdate(victim),
             14 if may_wait => self.lose_disk(victim),
+            15 if chance.once_in(2) => {
+                let half = self.hosts.iter_mut().skip(any % 2).take(count.div_ceil(2));
+                half.for_each(|host| host.crash(until_ms, &mut self.shared));
+            }
             _ => self.heal(),
         }
     }

@@ -254,6 +254,7 @@ impl Host {
                 _ => shared.group_leaders.entry((group, node.cluster().id)).or_default(),
             };
             assert_eq!(*leaders.entry(term).or_insert(self.id), self.id, "{term} has two leaders");
+            shared.note_election((group, node.cluster().id), term);
         }
         envelopes.iter().for_each(|(_, envelope)| self.note_vote(envelope));
         if self.process.insert(process).coordinator().has_stopped() {

@@ -18,6 +18,9 @@ const FAULTS: u32 = 25;
 /// Milliseconds within which a cluster without faults is whole, and its queues are empty.
 pub const RECOVERY_MS: u64 = 120_000;
 
+/// A Raft group that has more elections than these within so many milliseconds is in a loop.
+const ELECTIONS_MAX: (usize, u64) = (8, 2_000);
+
 /// A planted bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bug {
@@ -46,6 +49,8 @@ pub struct Shared {
     /// The id of the leader of each term.
     pub leaders: BTreeMap<u64, u64>,
     pub group_leaders: BTreeMap<(u8, u64), BTreeMap<u64, u64>>,
+    /// When each term of a Raft group in a cluster has got its leader.
+    elected_ms: BTreeMap<(u8, u64), BTreeMap<u64, u64>>,
     /// The terms of committed entries, by their cluster, Raft group and index.
     pub terms: BTreeMap<(u64, u8, u64), u64>,
     /// The offers of groups with which shards have begun.
@@ -86,6 +91,14 @@ impl Shared {
             self.count("layouts without some groups");
         }
         self.count(if here == 0 { "layouts" } else { "followers that led partitions" });
+    }
+
+    /// Messages cost nothing here, while such a loop would use all CPU time of real hosts.
+    pub fn note_election(&mut self, group: (u8, u64), term: u64) {
+        let (terms, (most, within_ms)) = (self.elected_ms.entry(group).or_default(), ELECTIONS_MAX);
+        let at_ms = *terms.entry(term).or_insert(self.now_ms);
+        let earlier = terms.range(..=term).nth_back(most);
+        assert!(earlier.is_none_or(|(_, it)| it + within_ms < at_ms), "{group:?} keeps electing");
     }
 
     /// Lets the checks accept that a group of one partition begins again without queues.
@@ -153,6 +166,7 @@ impl World {
             states,
             groups: None,
             group_leaders: BTreeMap::new(),
+            elected_ms: BTreeMap::new(),
             terms: BTreeMap::new(),
             offers: BTreeSet::new(),
             last_cut: None,

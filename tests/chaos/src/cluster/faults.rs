@@ -61,8 +61,14 @@ pub fn cause(
         Fault::KillAll => {
             hosts.servers.iter().for_each(|server| server.signal(Signal::KILL));
             hosts.servers.clear();
-            (0..count)
-                .try_for_each(|host| hosts.serve(host, shards).map(|it| hosts.servers.push(it)))
+            let is_half_late = chance.once_in(2);
+            (0..count).try_for_each(|host| {
+                // Some Raft groups have a majority then, while the cluster has none.
+                if is_half_late && host == count / 2 {
+                    thread::sleep(Duration::from_secs(4));
+                }
+                hosts.serve(host, shards).map(|it| hosts.servers.push(it))
+            })
         }
         Fault::StopServer => {
             hosts.servers[host].signal(Signal::STOP);
