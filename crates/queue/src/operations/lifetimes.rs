@@ -61,8 +61,10 @@ impl Store {
             return self.segments.entry_ended(place);
         }
         let unseen = self.unseen_by(slot, &piece);
-        let needs_record = !unseen.is_empty() && self.catalog.at(slot).keeps_expired();
-        let is_job = needs_record && self.expires_without_room(slot) && self.has_id(&piece);
+        let needs_letter = !unseen.is_empty() && self.catalog.at(slot).keeps_expired();
+        let needs_record = needs_letter
+            || unseen.iter().any(|&group| self.may_call_handler(GroupSlot { slot, group }, &piece));
+        let is_job = needs_letter && self.expires_without_room(slot) && self.has_id(&piece);
         if needs_record && self.segments.changes.lacks_room(slot) {
             unseen
                 .iter()
@@ -119,12 +121,14 @@ impl Store {
         let queue = self.catalog.at_mut(slot);
         if queue.keeps_expired() {
             self.send_dead_letters(slot, groups, &piece, Reason::Expired, None, now)?;
-            for &group in groups {
-                self.note_failure(GroupSlot { slot, group }, &piece, Reason::Expired);
-            }
         } else {
             for group in groups {
                 queue.report_end(&mut self.segments, Some(*group), &piece, Ending::Expired);
+            }
+        }
+        for holder in groups.iter().map(|&group| GroupSlot { slot, group }) {
+            if self.may_call_handler(holder, &piece) {
+                self.note_failure(holder, &piece, Reason::Expired);
             }
         }
         let queue = self.catalog.at_mut(slot);
@@ -190,14 +194,42 @@ impl Store {
         if queue.keeps_expired() {
             self.dead_letter(GroupSlot { slot, group }, piece, Reason::Expired, claimed, now);
         } else {
-            queue.groups.at_mut(group).counters.expired += u64::from(piece.count);
-            self.end(GroupSlot { slot, group }, &piece, claimed, Ending::Expired);
+            self.drop_expired(GroupSlot { slot, group }, piece, claimed, now);
         }
         self.stir(id, now.ns);
         if keyed && claimed {
             // The next message with the same key may be ready now.
             self.offer(id, group);
         }
+    }
+
+    /// Ends expired messages without dead letters. Those with failure handlers have the limits of
+    /// dead letters, and follow later if they exceed them.
+    fn drop_expired(&mut self, holder: GroupSlot, mut piece: Piece, claimed: bool, now: Now) {
+        let calls_handlers = self.may_call_handler(holder, &piece);
+        while piece.count > 0 {
+            if calls_handlers && !self.can_call_handler(holder.slot, &piece) {
+                // The next ones wait for their records before they leave the log.
+                self.catalog.at_mut(holder.slot).handlers();
+                return self.postpone_dead_letter(holder, piece, Reason::Expired, claimed, now);
+            }
+            let end = if calls_handlers { piece.sequence + 1 } else { piece.end() };
+            let front = self.segments.split(&mut piece, end);
+            if calls_handlers {
+                self.dead_letters_left -= 1;
+                self.note_failure(holder, &front, Reason::Expired);
+            }
+            let group = self.catalog.at_mut(holder.slot).groups.at_mut(holder.group);
+            group.counters.expired += u64::from(front.count);
+            self.end(holder, &front, claimed, Ending::Expired);
+        }
+    }
+
+    /// Returns true if the handler of the first of these messages can get its job now.
+    fn can_call_handler(&mut self, slot: u32, piece: &Piece) -> bool {
+        self.dead_letters_left > 0
+            && self.segments.is_ready(piece)
+            && !self.lacks_room_for_failure(slot, piece)
     }
 
     /// Ends those messages of a group that have expired, and passes the remaining messages to
@@ -305,7 +337,7 @@ impl Store {
         loop {
             let queue = self.catalog.at_mut(slot);
             queue.logs.get(priority)?;
-            let (before_ms, needs_records) = (queue.oldest_put_ms(now), queue.keeps_expired());
+            let (before_ms, needs_records) = (queue.oldest_put_ms(now), queue.reads_expired());
             let spared = queue.known_handlers().map(|it| &it.spared_until);
             let from = spared.and_then(|it| it.get(&(group, priority)).copied()).unwrap_or(0);
             let log = queue.logs.at_mut(priority);
@@ -353,7 +385,7 @@ impl Store {
             };
             if *left == 0
                 || put_ms >= queue.oldest_put_ms(now)
-                || queue.keeps_expired() && !can_die()
+                || queue.reads_expired() && !can_die()
             {
                 return Some(put_ms);
             }

@@ -36,6 +36,11 @@ impl Queue {
         self.known_rare()?.handlers.as_deref()
     }
 
+    /// Returns true if expired messages are likely to need their records.
+    pub fn reads_expired(&self) -> bool {
+        self.keeps_expired() || self.known_handlers().is_some()
+    }
+
     /// Returns the handlers that pools have announced, if there are any.
     pub fn task_handlers(&self) -> Option<&BTreeMap<String, String>> {
         self.known_handlers().map(|it| &it.of_tasks).filter(|it| !it.is_empty())

@@ -154,9 +154,14 @@ class Pool:
         """Brings all queues to the time of the clock, and returns that."""
         self._commits.catch_up()
         now = time.time() + self._skipped_seconds
-        for queue in self._queues.values():
-            queue.pass_time(now)
+        for entry in [it for queue in self._queues.values() for it in queue.pass_time(now)]:
+            self._call_handler(entry, "its time to live has ended")
         return now
+
+    def _call_handler(self, entry: Entry, error: str) -> None:
+        if handler := entry.headers.get(ON_FAILURE):
+            app, _ = self._origins[entry]
+            _Outlet(self, app).put(_failure_job(app.name, entry, handler.decode(), error))
 
     def _skip_to_change(self, latest: float) -> bool:
         """Moves the clock until a job is due or expires. False if none does before ``latest``."""
@@ -211,8 +216,8 @@ class Pool:
             delay = inf if isinstance(error, Reject) and not isinstance(error, CannotRun) else delay
             text = delivery.error_text or summary(error)
             queue.fail(entry, text, delay, delivery.deliveries_max, self._tick())
-            if entry.state == "dead" and (handler := entry.headers.get(ON_FAILURE)):
-                _Outlet(self, app).put(_failure_job(app.name, entry, handler.decode(), text))
+            if entry.state == "dead":
+                self._call_handler(entry, text)
         else:
             queue.complete(entry, text, self._tick())
         finally:

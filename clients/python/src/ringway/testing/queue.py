@@ -155,14 +155,17 @@ class Queue:
             heappop(self._timers)
         return self._timers[0][0] if self._timers else inf
 
-    def pass_time(self, now: float) -> None:
-        """Ends the delays and the jobs whose time is over."""
+    def pass_time(self, now: float) -> list[Entry]:
+        """Ends the delays and the jobs whose time is over. Returns these jobs."""
+        expired = []
         while self.next_change() <= now:
             time, _, entry = heappop(self._timers)
             if time == entry.due:
                 self._make_ready(entry, time)
             else:
                 self._end(entry, "expired", time)
+                expired.append(entry)
+        return expired
 
     def forget(self, since: float, now: float) -> None:
         """Forgets the outcomes whose time of tracking has ended between two times."""

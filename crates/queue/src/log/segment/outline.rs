@@ -5,8 +5,8 @@
 //! delivering, showing and copying a message needs its record.
 
 use ringway_protocol::record::{
-    ATTEMPTS, CORRELATION, ID, OWNER, PARTS, RECORD_HEADER_BYTES, REPLY_TO, RESTRICTED, RUN,
-    SESSION, TASK, TENANT,
+    ATTEMPTS, CORRELATION, ID, ON_FAILURE, OWNER, PARTS, RECORD_HEADER_BYTES, REPLY_TO, RESTRICTED,
+    RUN, SESSION, TASK, TENANT,
 };
 use ringway_protocol::{Record, record};
 
@@ -16,7 +16,7 @@ use crate::log::dead_letter::QUEUE_HEADER;
 use crate::log::piece::Budget;
 
 /// The headers that the server itself reads.
-const KEPT_HEADERS: [&str; 12] = [
+const KEPT_HEADERS: [&str; 13] = [
     REPLY_TO,
     CORRELATION,
     RUN,
@@ -28,6 +28,7 @@ const KEPT_HEADERS: [&str; 12] = [
     TASK,
     OWNER,
     ATTEMPTS,
+    ON_FAILURE,
     QUEUE_HEADER,
 ];
 /// The stub of a message without such attributes.

@@ -6,7 +6,7 @@
 
 use ringway_jobs::words::{FailedJob, FailureCall, TaskHandlers, to_json};
 use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
-use ringway_protocol::record::{TASK, TENANT, check_label};
+use ringway_protocol::record::{ON_FAILURE, TASK, TENANT, check_label};
 use ringway_protocol::request::Put;
 use ringway_protocol::{Attribute, LeaseId, QueueId, Records, Rejection, record};
 use ringway_workflows::words::fields;
@@ -47,6 +47,18 @@ impl Store {
         queue.may_have_handlers()
             && self.segments.changes.lacks_last_room(slot)
             && names_task(self.segments[one.segment].record(one.offset))
+    }
+
+    /// Returns true if a handler may have to learn that these messages have expired. This needs no
+    /// read, so other messages expire without being loaded.
+    pub(crate) fn may_call_handler(&self, holder: GroupSlot, piece: &Piece) -> bool {
+        let queue = self.catalog.at(holder.slot);
+        let mut is_named = queue.task_handlers().is_some();
+        if queue.has_headers && !is_named {
+            let segment = &self.segments[piece.segment];
+            segment.for_each_traits(*piece, |_, it| is_named |= it.header(ON_FAILURE).is_some());
+        }
+        is_named && queue.answers(holder.group)
     }
 
     /// Notes the job for a message that has failed for good in a group. Its record must be in

@@ -293,7 +293,8 @@ fn each_final_failure_is_followed_by_one_job_even_in_a_full_queue() {
     ];
     for (end, attempts, error) in ends {
         for are_letters_refused in [false, true] {
-            let mut shop = Shop::with("", options);
+            let dead_letter_expired = !are_letters_refused;
+            let mut shop = Shop::with("", QueueOptions { dead_letter_expired, ..options });
             if are_letters_refused && attempts > 0 {
                 let full =
                     QueueOptions { deliveries_max: 0, dead_letter_expired: false, ..options };
@@ -358,9 +359,13 @@ fn pools_replace_the_handlers_of_their_own_tasks_within_a_limit() {
 
 #[test]
 fn the_jobs_of_handlers_outlive_the_ttl_of_their_queue_and_others_expire_behind_them() {
-    for trait_of_job in [header("a", "b"), tenant("t"), Attribute::Key(b"k")] {
+    let traits =
+        [header("a", "b"), tenant("t"), Attribute::Key(b"k"), Attribute::TimeToLiveMs(500)];
+    for (trait_of_job, dead_letter_expired) in
+        traits.iter().flat_map(|it| [(*it, true), (*it, false)])
+    {
         let options =
-            QueueOptions { ttl_ms: 1_000, dead_letter_expired: true, ..QueueOptions::default() };
+            QueueOptions { ttl_ms: 1_000, dead_letter_expired, ..QueueOptions::default() };
         let mut shop = Shop::with("", options);
         let pass = |shop: &mut Shop| {
             for _ in 0..300 {
