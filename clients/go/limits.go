@@ -132,6 +132,8 @@ const (
 
 	// How long a handler may take to return after the time limit of its job.
 	timeoutGrace = time.Second
+	// So many handlers that continue after that leave their places to other jobs.
+	abandonedMax = 256
 
 	// This lease time tells the server that a subscription is that of a pool whose jobs share a
 	// process, and which shows that it is alive. A server before version 6 knows only the second.

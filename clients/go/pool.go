@@ -222,7 +222,7 @@ func (p *pool) acceptAll(f *feed) error {
 func (p *pool) credit() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	credit, held, heldBytes := len(p.workers)-p.abandoned, 0, 0
+	credit, held, heldBytes := len(p.workers)-max(p.abandoned-abandonedMax, 0), 0, 0
 	for _, r := range p.runs {
 		attached := r.lease.feed == p.feed
 		if r.stage == stageHeld {

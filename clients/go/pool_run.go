@@ -418,11 +418,14 @@ func (r *run) abandon() {
 		r.isAbandoned = true
 		p.abandoned++
 		signal(p.changed)
-		r.endLocked(newOutcome(nil, fmt.Errorf("%w of %v", ErrJobTimeout, r.timeout)))
+		o := newOutcome(nil, fmt.Errorf("%w of %v", ErrJobTimeout, r.timeout))
+		p.workers[r.worker].note(o)
+		r.vacateLocked()
+		r.endLocked(o)
 	}
 	p.mu.Unlock()
 	if runs {
-		p.complain("ringway: a handler ignores its time limit, and keeps a worker busy",
+		p.complain("ringway: a handler ignores its time limit, and keeps its goroutine",
 			"sequence", r.id.sequence)
 	}
 }

@@ -69,7 +69,7 @@ func WorkAttemptsMax(n int) WorkOption { return func(s *workSettings) { s.attemp
 
 // WorkTimeout limits the time of an attempt, for jobs without a [Timeout]. The context of the
 // handler has this deadline. If the handler has not returned a second after it, the job fails and
-// frees its key. The handler keeps its place in the concurrency until it returns.
+// frees its key. Up to 256 handlers that still run do not count towards the concurrency.
 func WorkTimeout(d time.Duration) WorkOption { return func(s *workSettings) { s.timeout = d } }
 
 // DrainTimeout sets how long running jobs may continue after the context of [Queue.Work] has ended.

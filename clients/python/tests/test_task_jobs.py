@@ -12,14 +12,14 @@ from datetime import date, datetime, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypedDict, TypeVar
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
 import freezegun
 import pydantic
 import pytest
-from pools import PATIENCE
+from pools import PATIENCE, Pool, pool_fixture  # noqa: F401
 from server import Proxy, until
 from test_work import running
 
@@ -282,6 +282,63 @@ def test_an_old_worker_gets_the_values_of_a_new_model_or_refuses_it() -> None:
         in_old_worker(NewPatch(dry_run=True))
 
 
+Item = TypeVar("Item")
+
+
+class Page(pydantic.BaseModel, Generic[Item]):
+    item: Item
+
+
+def test_a_generic_model_keeps_its_arguments() -> None:
+    pages = [Page[Patch](item=Patch()), Page[list[Page[date | None]]](item=[Page(item=DAY)])]
+    payload = ringway.Tasks("shop").task(name="f")(lambda *_: None).payload(*pages)
+    assert [(type(it), it) for it in read_call(payload.encode())[1]] == [
+        (type(it), it) for it in pages
+    ]
+    with pytest.raises(ringway.CannotRun, match="import its module"):
+        read_call(payload.replace("Patch", "Later").encode())
+
+
+@dataclass
+class Mail:
+    to: str
+    dry_run: bool = False
+
+    def __post_init__(self) -> None:
+        self.domain = self.to.partition("@")[2]
+
+
+OLD_MAIL = f"""
+import dataclasses, sys, ringway
+sys.modules["{__name__}"] = sys.modules[__name__]
+Mail = dataclasses.make_dataclass("Mail", ["to", "domain", "removed"])
+Mail.__dataclass_fields__["removed"].default = None
+handle = ringway.Tasks("old")
+handle.task(name="send")(lambda mail: "old")
+"""
+
+
+def test_a_field_of_a_dataclass_finds_the_version_that_has_it(
+    address: str,
+    pool: Pool,
+) -> None:
+    pool.start(OLD_MAIL)
+    app = ringway.Tasks(pool.queue.name, address)
+    send = app.task(name="send")(lambda mail: "new")
+    new = send.payload(Mail("a@b"))
+
+    def versions(payload: str) -> set[str]:
+        calls = [pool.queue.call(payload, timeout=PATIENCE) for _ in range(8)]
+        return {json.loads(call.result()) for call in calls}
+
+    assert versions(new) == {"old"}, "no version has the field, so it was removed"
+    with running(app.work):
+        assert versions(new) == {"new"}
+        assert versions(new.replace("dry_run", "removed")) == {"old"}
+        assert versions(new.replace("dry_run", "older")) <= {"old", "new"}
+    app.close()
+
+
 def test_a_task_of_another_language_is_refused_whatever_its_payload_is() -> None:
     app = ringway.Tasks("shop")
     app.task(name="own")(lambda: None)
@@ -305,7 +362,11 @@ def test_a_unit_test_runs_the_handler_of_a_final_failure() -> None:
     with ringway.testing.Pool() as pool:
         assert charge.options(id="a").put(DAY).wait().state == "dead"
         pool.run()
-    assert told == [("a", "charge", 2, "OSError: no bank", [DAY])]
+        assert told == [("a", "charge", 2, "OSError: no bank", [DAY])]
+        charge.options(id="b", ttl=1).put(DAY)
+        pool.advance(2)
+        pool.run()
+    assert told[1:] == [("b", "charge", 0, "its time to live has ended", [DAY])]
 
 
 def test_many_jobs_keep_their_order_and_their_options(app: ringway.Tasks) -> None:

@@ -474,7 +474,7 @@ def test_a_pool_says_why_it_is_stuck(
         hangs(job)
 
     monkeypatch.setattr("ringway.pool.watchdog.LOOK_SECONDS", 0.6)
-    for handle, warning in (hangs, "can begin no job"), (blocks, "has a blocked event loop"):
+    for handle, warning in (hangs, "ignores its time limit"), (blocks, "has a blocked event loop"):
         with running(with_asyncio, address, queue.name, handle, attempts=1, timeout=2):
             queue.put(warning)
             until(lambda: warning in caplog.text, PATIENCE)  # noqa: B023

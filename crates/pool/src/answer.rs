@@ -108,13 +108,15 @@ impl Fields<'_> {
             return progress.map_or(Line::Log, |progress| Line::Progress(self.job, progress));
         }
         if let Some(error) = self.error.filter(|error| error.get() != "null") {
+            let says = |word: &str| self.retry.as_ref().is_some_and(|it| it == word);
             let error = JobError {
                 traceback: self.traceback.map(readable).unwrap_or_default(),
                 retry: self.retry.as_ref().map_or(Retry::BackOff, retry),
                 deliveries_max: self.deliveries_max.unwrap_or(0),
                 is_interrupted: self.interrupted == Some(true),
                 // An older pool takes this word for the usual back-off.
-                is_refused: self.retry.as_ref().is_some_and(|it| it == "elsewhere"),
+                is_refused: says("elsewhere") || says("rather_elsewhere"),
+                runs_if_unwanted: says("rather_elsewhere"),
                 ..JobError::new(readable(error))
             };
             return Line::Answer(self.job, Err(error));

@@ -1,16 +1,18 @@
 //! The limit of attempts of each job, and the jobs that wait for the server before they begin.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use ringway_client::pool::{Consent, Verdict};
+use ringway_client::pool::{Consent, Identity, Verdict};
 use ringway_client::{Error, JobBegun};
 use serde::Deserialize;
 
 use super::assign::LIMITED_WAIT_MAX;
 use super::job::Job;
 use super::pool::Pool;
+
+const UNWANTED_MAX: usize = 8_192;
 
 /// The limits of attempts of the tasks that have one, by their names.
 pub type TaskLimits = HashMap<String, u32>;
@@ -21,9 +23,19 @@ pub struct Attempts {
     pub task_limits: TaskLimits,
     /// The jobs that wait for a reply, each with the worker that is reserved for it.
     pub asking: Vec<(usize, Job)>,
+    /// The jobs that a worker has offered to the other pools in vain, until they return.
+    pub unwanted: HashSet<Identity>,
 }
 
 impl Attempts {
+    /// Some of these jobs end in other pools. One that is forgotten is only offered again.
+    pub fn note_unwanted(&mut self, job: Identity) {
+        if self.unwanted.len() >= UNWANTED_MAX {
+            self.unwanted.clear();
+        }
+        self.unwanted.insert(job);
+    }
+
     /// Takes the limits of newly loaded code. An entry with "on_failure", a task and its handler,
     /// separated by tabs, only has a meaning by its name.
     pub fn set_task_limits(&mut self, mut limits: TaskLimits) {

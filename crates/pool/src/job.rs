@@ -27,6 +27,13 @@ impl Delivered for Job {
     }
 }
 
+impl Job {
+    /// Tells the worker that no other pool takes the job.
+    pub fn mark_unwanted(&mut self) {
+        self.line = [br#"{"unwanted":true,"#, &self.line[1..]].concat().into();
+    }
+}
+
 impl Deref for Job {
     type Target = Claim;
 

@@ -206,6 +206,8 @@ fn python(target: &str, mode: &str, variables: &[(&str, OsString)]) -> io::Resul
     command.envs(variables.iter().cloned());
     // The variable also tells the package that this pool reads all of its messages.
     command.env("RINGWAY_PROGRAM_FILES", file_list()?);
+    // An earlier pool would let a job fail that the package only offers to other pools.
+    command.env("RINGWAY_OFFERS_JOBS", "1");
     Ok(command)
 }
 

@@ -129,7 +129,12 @@ impl Pool {
             workers: (0..options.workers).map(|_| Worker::new()).collect(),
             settler: Settler::new(client.clone(), events.outlet(), options.group.as_deref()),
             options,
-            attempts: Attempts { consent, task_limits: Default::default(), asking: Vec::new() },
+            attempts: Attempts {
+                consent,
+                task_limits: Default::default(),
+                asking: Vec::new(),
+                unwanted: Default::default(),
+            },
             credit: Credit::default(),
             code: Code::new(),
             guard: Guard::start()?,
@@ -179,6 +184,7 @@ impl Pool {
                 self.cancelled = cancelled;
                 self.stop_cancelled();
             }
+            News::Unwanted(identity) => self.attempts.note_unwanted(identity),
             News::Revoked(identity) => self.revoke(identity),
             News::Refused(error) => {
                 self.refusal = Some(error);
@@ -244,6 +250,11 @@ impl Pool {
             if !self.settler.adopt(&job) {
                 (job.claim.arrived, job.claim.attempts_max) = (now, self.attempts_max(&job));
                 job.claim.own_timeout = job.own_timeout.or_else(|| self.task_timeout(&job));
+                if !self.attempts.unwanted.is_empty()
+                    && self.attempts.unwanted.remove(&job.identity)
+                {
+                    job.mark_unwanted();
+                }
                 self.waiting.push_back(job);
             }
         }

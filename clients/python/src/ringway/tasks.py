@@ -291,7 +291,7 @@ class Tasks:
     def __call__(self, job: Job) -> str | Awaitable[str]:
         """Runs the task that a job names. This is the function of the pool."""
         try:
-            name, args, kwargs = read_call(job.payload)
+            name, args, kwargs = read_call(job.payload, job)
         except Reject:
             # A task in another language may have a payload of its own.
             name = job.headers.get(TASK, b"").decode(errors="replace")

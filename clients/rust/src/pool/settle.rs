@@ -52,6 +52,8 @@ pub struct JobError {
     pub is_postponed: bool,
     /// Whether this pool cannot run the job. It fails only if no other pool can.
     pub is_refused: bool,
+    /// Whether it does not fail then, but returns to this pool as [`News::Unwanted`].
+    pub runs_if_unwanted: bool,
 }
 
 impl JobError {
@@ -391,6 +393,10 @@ impl<J: 'static> Settler<J> {
             }
             let outcome = match &*outcome {
                 Ok(result) => Outcome::Done(result),
+                Err(JobError { runs_if_unwanted: true, .. }) => {
+                    news.send(News::Unwanted(identity));
+                    Outcome::NotBegun
+                }
                 Err(JobError { error, traceback, retry, deliveries_max, .. }) => {
                     let (retry, deliveries_max) = (*retry, *deliveries_max);
                     Outcome::Failed(Failed { error, traceback, retry, deliveries_max })

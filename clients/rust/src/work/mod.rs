@@ -175,7 +175,7 @@ impl Work {
 
     /// Limits the time of an attempt, for jobs without the header `ringway-timeout`. The handler is
     /// then [cancelled](Running::cancelled). If it has not returned a second later, the job fails
-    /// and frees its key. A thread that still runs keeps its place in the concurrency.
+    /// and frees its key. Up to 256 threads that still run do not count towards the concurrency.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
@@ -199,7 +199,8 @@ impl Work {
     /// Runs the pool on this thread until it is drained. Async programs await the pool instead.
     pub fn run(self) -> Result<(), Error> {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        runtime.enable_all().max_blocking_threads(self.concurrency.clamp(1, CONCURRENCY_MAX));
+        let threads = self.concurrency.min(CONCURRENCY_MAX) + supervisor::ABANDONED_MAX;
+        runtime.enable_all().max_blocking_threads(threads);
         runtime.build().map_err(|error| Error::Io(Arc::new(error)))?.block_on(self.into_future())
     }
 }

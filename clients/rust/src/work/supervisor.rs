@@ -36,6 +36,8 @@ const LATE: Duration = Duration::from_millis(50);
 const CANCEL_GRACE: Duration = Duration::from_secs(5);
 /// The same for one that is over its time limit.
 const TIMEOUT_GRACE: Duration = Duration::from_secs(1);
+/// So many handlers that continue after that leave their places to other jobs.
+pub(super) const ABANDONED_MAX: usize = 256;
 /// How long the last requests may take at least, after the last handler has returned.
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
 /// The least time between two warnings about failed jobs.
@@ -47,8 +49,8 @@ pub(super) enum Event {
     Server(News<Arrived>),
     /// The progress of the job with this worker and this number.
     Progress((usize, u64), Vec<u8>),
-    /// The handler of this worker has returned.
-    Ended(usize, Result<Vec<u8>, Failure>),
+    /// The handler of such a job has returned.
+    Ended((usize, u64), Result<Vec<u8>, Failure>),
 }
 
 /// A job that has not begun.
@@ -83,8 +85,7 @@ struct Begun {
     cancelled: Option<Instant>,
 }
 
-/// The state of a pool. Each worker is idle, reserved for a job in `asking`, has a job, or is
-/// abandoned.
+/// The state of a pool. Each worker is idle, reserved for a job in `asking`, or has a job.
 pub(super) struct Supervisor {
     handler: Handler,
     attempts_max: u32,
@@ -229,7 +230,7 @@ impl Supervisor {
                     self.settler.progress(&job.claim, message);
                 }
             }
-            Event::Ended(worker, answer) => self.conclude(worker, answer),
+            Event::Ended(place, answer) => self.conclude(place, answer),
         }
     }
 
@@ -254,7 +255,7 @@ impl Supervisor {
                     .into_iter()
                     .for_each(|it| it.cancel(Instant::now()));
             }
-            News::Attached(_) => {}
+            News::Attached(_) | News::Unwanted(_) => {}
             News::Detached(source) => self.detach(source),
             News::Credit(source, credit) => _ = self.demand.granted.insert(source, credit),
             News::Jobs(jobs) => jobs.into_iter().for_each(|job| self.add(job)),
@@ -311,7 +312,8 @@ impl Supervisor {
             true => self.assign(),
             false => self.stop_waiting(),
         }
-        let places = (self.workers.len() - self.detached.len() - self.abandoned) as u32;
+        let blocked = self.abandoned.saturating_sub(ABANDONED_MAX);
+        let places = (self.workers.len() - self.detached.len()).saturating_sub(blocked) as u32;
         self.demand.set(if takes { places + self.held } else { 0 });
         if !self.returning.is_empty() && self.demand.is_in_force() {
             self.returning.sort_unstable_by_key(|job| job.number);
@@ -379,16 +381,16 @@ impl Supervisor {
         self.workers[worker].job = Some(Begun { claim, run, task, since, timeout, cancelled });
     }
 
-    /// Frees a worker, and reports the outcome of its job.
-    fn conclude(&mut self, number: usize, answer: Result<Vec<u8>, Failure>) {
-        self.idle.push(number);
-        match self.workers[number].job.take() {
-            Some(job) => self.report_outcome(number, job, answer),
+    fn conclude(&mut self, (worker, number): (usize, u64), answer: Result<Vec<u8>, Failure>) {
+        match self.workers[worker].job.take_if(|job| job.claim.number == number) {
+            Some(job) => self.report_outcome(worker, job, answer),
             None => self.abandoned -= 1,
         }
     }
 
+    /// Frees a worker, and reports the outcome of its job.
     fn report_outcome(&mut self, number: usize, job: Begun, answer: Result<Vec<u8>, Failure>) {
+        self.idle.push(number);
         let exceeded = job.cancelled.and_then(|at| job.exceeded(at));
         let (worker, Begun { claim, cancelled, .. }) = (&mut self.workers[number], job);
         if claim.lease.is_detached {
@@ -482,8 +484,8 @@ impl Supervisor {
 
     /// Whether the pool drains, has no handler left, and has settled its jobs or given up.
     fn is_over(&mut self) -> bool {
-        let Some(until) = self.drains_until.filter(|_| self.idle.len() == self.workers.len())
-        else {
+        let is_idle = self.idle.len() == self.workers.len() && self.abandoned == 0;
+        let Some(until) = self.drains_until.filter(|_| is_idle) else {
             return false;
         };
         let now = Instant::now();
@@ -547,7 +549,7 @@ impl Drop for End {
     fn drop(&mut self) {
         let answer = self.1.take().unwrap_or_else(|| Err("the job was stopped".into()));
         // After the end of the pool, the job has returned to its queue.
-        self.0.events.send(Event::Ended(self.0.place.0, answer)).ok();
+        self.0.events.send(Event::Ended(self.0.place, answer)).ok();
     }
 }
 

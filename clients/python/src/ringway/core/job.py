@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from base64 import b64decode
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -40,6 +41,11 @@ class CannotRun(Reject):
     The job goes to another pool, and has used no attempt. If all pools refuse it, it fails with
     this error, and unlike after a plain :class:`Reject` its retries apply.
     """
+
+
+class RatherElsewhere(CannotRun):
+    """Offers a job that :attr:`Job.may_be_offered` to the other pools. If none takes it, it does
+    not fail, and returns to this pool."""
 
 
 class Retry(Exception):
@@ -169,6 +175,11 @@ class Job:
     def has_caller(self) -> bool:
         """Whether its result goes to a call or a workflow, which may be of any language."""
         return self._has_header(REPLY_TO)
+
+    @property
+    def may_be_offered(self) -> bool:
+        """Whether its pool can offer it to other pools, and has not done that in vain already."""
+        return not self._fields.get("unwanted", "RINGWAY_OFFERS_JOBS" not in os.environ)
 
     @property
     def cancelled(self) -> bool:

@@ -9,19 +9,23 @@ must be a dataclass, an enum, a named tuple or a model of pydantic, in a module 
 has imported already.
 A class ends with ``?`` if its values equal their JSON forms, which serve a process that lacks it.
 The fields of a named tuple follow, as in ``shop:Point?(x,y)``, so that such a process can make a
-class like it. :mod:`ringway.core.keys` has the entries for dicts whose keys are no plain texts.
+class like it. The arguments of a generic model follow as a JSON list of such names.
+:mod:`ringway.core.keys` has the entries for dicts whose keys are no plain texts.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import json
 import os
 import sys
 from collections import namedtuple
 from enum import Enum
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, reduce
 from math import isfinite
-from typing import Any
+from operator import or_
+from types import FunctionType, UnionType
+from typing import Any, Union, get_args, get_origin
 
 from ringway.core import keys, models, scalars
 from ringway.core.scalars import NAMES, SCALARS
@@ -33,6 +37,8 @@ _FOLD = "+fold"
 _UNSET = "unset"
 """Marks a field of a model that was not set. Its value is the default of the producer."""
 _PLAIN = frozenset({str, int, bool, type(None)})
+_TYPE_ARGUMENTS: tuple[Any, ...] = (*_PLAIN, *NAMES, float, list, dict, Any, Union, UnionType)
+"""What a generic model can have as arguments, besides the supported classes."""
 MISFITS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError, OSError
 
 
@@ -82,8 +88,11 @@ def write(value: Any, path: str, types: Types, keeps_tuples: bool = False) -> An
     raise TypeError(f"it has a value of the type {kind.__name__}")
 
 
-def read(value: Any, types: object) -> Any:
-    """Gives a JSON value its types, in place. Raises ValueError if they do not fit."""
+def read(value: Any, types: object, unknown_fields: list[str] | None = None) -> Any:
+    """Gives a JSON value its types, in place. Raises ValueError if they do not fit.
+
+    ``unknown_fields`` gets the fields of the writer's dataclasses that those of this process lack.
+    """
     if not isinstance(types, dict):
         raise ValueError("the types are no object")
     root = {"": value}
@@ -94,7 +103,7 @@ def read(value: Any, types: object) -> Any:
             if types[path] == _UNSET and path and isinstance(holder, dict):
                 holder[key] = models.Unset(holder[key])
             else:
-                holder[key] = _read_one(holder[key], types[path])
+                holder[key] = _read_one(holder[key], types[path], unknown_fields)
         except (*MISFITS, RecursionError) as why:
             raise ValueError(f"{path or 'the value'} is no {types[path]}: {why}") from None
     return root[""]
@@ -202,7 +211,7 @@ def _locate(root: dict[str, Any], path: str) -> tuple[Any, Any]:
     return holder, key
 
 
-def _read_one(value: Any, name: str) -> Any:
+def _read_one(value: Any, name: str, unknown_fields: list[str] | None = None) -> Any:
     if keys.is_entry(name):
         return keys.read(_expect(value, dict), name, _read_one)
     if name.removesuffix(_FOLD) in SCALARS:
@@ -221,6 +230,13 @@ def _read_one(value: Any, name: str) -> Any:
         )
     if models.is_model(kinds[0]):
         return models.read(kinds[0], value, is_exact=True)
+    if (
+        unknown_fields is not None
+        and type(value) is dict
+        and hasattr(kinds[0], "__dataclass_fields__")
+    ):
+        unknown = value.keys() - _attribute_names(kinds[0])
+        unknown_fields += [f"{name.partition(':')[2]}.{it}" for it in sorted(unknown)]
     return read_object(value, kinds[0])
 
 
@@ -259,6 +275,15 @@ def _read_dataclass(kind: Any, given: dict[str, Any]) -> Any:
     return value
 
 
+@lru_cache(256)
+def _attribute_names(kind: Any) -> frozenset[object]:
+    """The fields of a dataclass, and the names that methods such as ``__post_init__`` may set."""
+    members = (it for base in kind.__mro__ for it in vars(base).values())
+    codes = [it.__code__ for it in members if type(it) is FunctionType]
+    names = (name for code in codes for name in (*code.co_names, *code.co_consts))
+    return frozenset([*names, *(field.name for field in dataclasses.fields(kind))])
+
+
 def _check_attribute(kind: type, name: str) -> None:
     if hasattr(kind, name):
         raise ValueError(f"{kind.__name__}.{name} is no field, and would hide a part of the class")
@@ -276,9 +301,29 @@ def _has_plain_values(kind: Any) -> bool:
     return all(type(it) in _PLAIN or (type(it) is float and isfinite(it)) for it in values)
 
 
-def _name_of(kind: type) -> str:
+def _name_of(kind: Any) -> str:
+    generic = getattr(kind, "__pydantic_generic_metadata__", {})
+    origin, parts = generic.get("origin") or get_origin(kind), generic.get("args") or get_args(kind)
+    if origin and all(map(_can_be_named, (origin, *parts))):
+        return _name_of(origin) + json.dumps([_name_of(part) for part in parts])
     module = kind.__module__
     return f"{_name_of_script() if module == '__main__' else module}:{kind.__qualname__}"
+
+
+def _can_be_named(kind: Any) -> bool:
+    if origin := get_origin(kind):
+        return all(map(_can_be_named, (origin, *get_args(kind))))
+    return kind in _TYPE_ARGUMENTS or is_supported(kind)
+
+
+def _type_named(name: str) -> Any:
+    """A generic model or one of its arguments. Raises LookupError if a class is missing."""
+    name, is_generic, parts = name.partition("[")
+    kind = ([it for it in _TYPE_ARGUMENTS if _name_of(it) == name] or _classes_named(name))[0]
+    if not is_generic:
+        return kind
+    found = tuple(map(_type_named, json.loads("[" + parts)))
+    return reduce(or_, found) if kind is UnionType else kind[found if found[1:] else found[0]]
 
 
 def _name_of_script() -> str:
@@ -291,6 +336,11 @@ def _name_of_script() -> str:
 
 def _classes_named(name: str) -> list[Any]:
     """The supported classes with this name. A script that is also imported has two."""
+    if '["' in name:
+        try:
+            return list(filter(models.is_model, [_type_named(name)]))
+        except LookupError:
+            return []
     module, _, qualified = name.partition(":")
     classes = []
     for home in ("__main__", module) if module == _name_of_script() else (module,):

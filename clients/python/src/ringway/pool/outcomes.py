@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ringway.core import arguments, requests
-from ringway.core.job import CannotRun, Job, Postpone, Reject, Retry
+from ringway.core.job import CannotRun, Job, Postpone, RatherElsewhere, Reject, Retry
 from ringway.core.replies import Settled
 from ringway.core.requests import Request
 from ringway.core.routing import partition_of_id
@@ -24,7 +24,7 @@ DELAY_SECONDS_MAX = (requests.REJECT - 1) // 1000
 class Outcome:
     """``text`` is the result or the error. Without a ``delay``, the queue's back-off applies."""
 
-    kind: Literal["done", "failed", "rejected", "postponed", "refused"]
+    kind: Literal["done", "failed", "rejected", "postponed", "refused", "offered"]
     text: bytes = b""
     traceback: bytes = b""
     delay: float | None = None
@@ -63,6 +63,8 @@ def of_error(job: Job, raised: BaseException, stop_reason: str = "") -> Outcome:
     delay = None if delay is None else min(delay, DELAY_SECONDS_MAX)
     if isinstance(error, Postpone):
         return Outcome("postponed", b"it was postponed", delay=delay)
+    if isinstance(error, RatherElsewhere):
+        return Outcome("offered", answers.summary(error).encode())
     was_stopped = stop_reason and not isinstance(error, Exception)
     summary = stop_reason if was_stopped else answers.summary(error)
     whole = answers.printable("".join(answers.explain(raised).format()))

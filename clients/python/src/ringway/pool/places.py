@@ -24,7 +24,7 @@ class _Place:
 
 
 class Places:
-    """A handler runs only with a place, and keeps it until it has returned."""
+    """A handler begins only with a place."""
 
     def __init__(self, count: int) -> None:
         self._places = [_Place() for _ in range(count)]

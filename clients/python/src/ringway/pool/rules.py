@@ -79,7 +79,7 @@ class Pool:
         self._active: set[Run] = set()
         self._arrived: deque[Run] = deque()
         self._overdue: set[Run] = set()
-        """Runs that have failed for lack of time, and whose handler still has its place."""
+        """Runs that have failed for lack of time, and whose handler still runs."""
         self._detached_keys: dict[bytes, Run] = {}
         """The running jobs of earlier subscriptions, whose keys the server may have freed."""
         self._turns: list[Future[None]] = []
@@ -199,7 +199,7 @@ class Pool:
         return run.claim.generation == self._generation
 
     def _wanted_credit(self) -> int:
-        credit, held, held_bytes = self._settings.concurrency - len(self._overdue), 0, 0
+        credit, held, held_bytes = self._settings.concurrency - self._blocked_places(), 0, 0
         for run in self._active:
             if run.stage is Stage.HELD:
                 held, held_bytes = held + 1, held_bytes + len(run.outcome.text)
@@ -208,6 +208,10 @@ class Pool:
             elif run.stage is not Stage.SETTLING and not self._is_attached(run):
                 credit -= 1
         return 0 if self._is_draining else max(credit, 0)
+
+    def _blocked_places(self) -> int:
+        keeping = sum(run.place is not None for run in self._overdue)
+        return max(keeping, len(self._overdue) - limits.ABANDONED_MAX)
 
     def _send_credit(self, then: Callable[[Any], None] | None = None) -> bool:
         """Sends the wanted credit. Returns False if the server has no subscription now."""
@@ -253,8 +257,7 @@ class Pool:
             claim = Claim(queue, delivery.lease, index, self._generation, now)
             claim.may_be_lost = now - self._alive > limits.FROZEN_SECONDS
             if self.channel.is_closed:
-                back = requests.not_begun(queue, delivery.lease, range(index, index + 1))
-                self.channel.engine.start(back, REQUEST_SECONDS, Callback())
+                self.channel.engine.start(claim.give_back(), REQUEST_SECONDS, Callback())
             elif not self._continues(claim, delivered.sequence):
                 run = Run(claim, delivered)
                 self._runs[run.identity] = run
@@ -277,6 +280,7 @@ class Pool:
             return self._forget(run)
         if outcome := self._settler.take_kept(run.identity):
             return self._conclude(run, outcome)
+        run.is_unwanted = self._settler.take_unwanted(run.identity)
         if self._apps:
             self._name_handlers(run.claim)
         if not run.record.blob:
@@ -359,8 +363,7 @@ class Pool:
 
     async def _give_back(self, run: Run) -> None:
         """Returns a job that has not begun, so that its delivery does not count."""
-        claim = run.claim
-        request = requests.not_begun(claim.queue, claim.lease, range(claim.index, claim.index + 1))
+        request = run.claim.give_back()
         while True:
             try:
                 await self.channel.ask(request, REQUEST_SECONDS)
@@ -405,9 +408,16 @@ class Pool:
         text = f"TimeoutError: it took longer than its time limit of {run.terms.timeout:g} s"
         run.job.timed_out = True
         self._abandon(run, text)
+        self.channel.later(limits.TIMEOUT_GRACE_SECONDS, self._replace, run)
+
+    def _replace(self, run: Run) -> None:
+        if run in self._overdue:
+            self.channel.complain("has a handler that ignores its time limit", repr(run.job))
+            self._places.vacate(run)
+            self._changed(True)
 
     def _abandon(self, run: Run, text: str) -> None:
-        """Fails a job at once. Its handler keeps its place until it returns."""
+        """Fails a job at once. Its handler may continue."""
         log.warning("%r has failed: %s", run.job, text)
         self._overdue.add(run)
         self._changed(True)
@@ -478,8 +488,8 @@ class Pool:
         self._answer("wait")
         self._settler.trim()
         self._watchdog.feed()
-        if len(self._overdue) >= self._settings.concurrency:
-            cause = "all its handlers continue beyond their time limits; restart the process"
+        if len(self._overdue) >= self._settings.concurrency + limits.ABANDONED_MAX:
+            cause = "too many handlers continue beyond their time limits; restart the process"
             self.channel.complain("can begin no job", cause)
         if (feed := self._feed) and feed.id:
             self._show_life(feed)

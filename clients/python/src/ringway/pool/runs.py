@@ -11,7 +11,7 @@ from typing import Any
 from ringway.core import requests
 from ringway.core.job import ATTEMPTS, REPLY_TO, SESSION, TIMEOUT, Job, Terms
 from ringway.core.records import PAYLOAD_BYTES_MAX
-from ringway.core.replies import Delivered
+from ringway.core.replies import Delivered, Settled
 from ringway.core.requests import Request
 from ringway.core.routing import partition_of_id
 from ringway.core.ticket import Timer
@@ -61,6 +61,10 @@ class Claim:
         """Tells the server that this pool cannot run the job."""
         return self._control("refuse", index=self.index)
 
+    def give_back(self) -> Request[Settled]:
+        """Returns the job, so that its delivery does not count."""
+        return requests.not_begun(self.queue, self.lease, range(self.index, self.index + 1))
+
     def name_handlers(self, tasks: dict[str, str]) -> Request[bool]:
         """Tells the server the failure handlers of the pool's tasks."""
         return self._control("handlers", tasks=tasks)
@@ -88,6 +92,8 @@ class Run:
         self.key = self.record.key or self._headers.get(SESSION)
         self.has_caller = REPLY_TO in self._headers
         self.has_own_limit = ATTEMPTS in self._headers
+        self.is_unwanted = False
+        """Whether the handler has offered it to the other pools in vain."""
         self.terms = Terms()
         """Those of its task or its pool. The attempts are 0 if the job has a limit of its own."""
         self.place: int | None = None
@@ -129,6 +135,7 @@ class Run:
             "sequence": self.identity[1],
             "deliveries": self.deliveries,
             "payload": "",
+            "unwanted": self.is_unwanted,
             "headers_base64": {name: b64encode(value) for name, value in record.headers},
         }
         if record.key is not None:

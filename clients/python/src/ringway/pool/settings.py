@@ -26,6 +26,8 @@ REQUEST_SECONDS = 5
 """The timeout of a request that a drain has to wait for, and of the last outcomes of a drain."""
 CANCEL_GRACE_SECONDS = 5
 """How long a handler may clean up after the drain time, before its job fails without it."""
+TIMEOUT_GRACE_SECONDS, ABANDONED_MAX = 1, 256
+"""So long after their time limits, so many handlers leave their places to other jobs."""
 STOP_SECONDS = 0.1
 """How often an idle pool looks at its ``stop`` event."""
 HANDLERS_SECONDS = 10

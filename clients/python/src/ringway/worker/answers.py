@@ -10,7 +10,7 @@ from json.encoder import encode_basestring_ascii as quote
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 
-from ringway.core.job import CannotRun, Postpone, Reject, Retry
+from ringway.core.job import CannotRun, Postpone, RatherElsewhere, Reject, Retry
 from ringway.worker import streams
 
 TEXT_CHARACTERS_MAX = 8_000
@@ -74,7 +74,7 @@ def failure(error: BaseException, /, **more: object) -> str:
         streams.log(f"{type(error).__name__}: {text}\n")
         retry = False if isinstance(error, Reject) else getattr(error, "delay", None)
         if isinstance(error, CannotRun):
-            fields["retry"] = "elsewhere"
+            fields["retry"] = "rather_" * isinstance(error, RatherElsewhere) + "elsewhere"
         elif retry is not None:
             fields["retry"] = retry
     else:
