@@ -135,12 +135,17 @@ impl Hosts {
 
     /// Waits until all hosts vote and have caught up. Returns the leader.
     pub fn whole(&mut self) -> Result<usize, String> {
-        let began = Instant::now();
+        let (mut began, mut fewest_moves) = (Instant::now(), usize::MAX);
         loop {
             if let Some(host) = self.servers.iter_mut().position(Server::has_ended) {
                 return Err(format!("host {host} ended by itself: {}", self.servers[host].said()));
             }
             let status = self.ask(0, "ls");
+            // At the slow rate, each copy of the backlog needs a good part of the time.
+            let moves = status.as_ref().ok().and_then(|it| it["moves"].as_array()).map(Vec::len);
+            if let Some(moves) = moves.filter(|moves| (1..fewest_moves).contains(moves)) {
+                (began, fewest_moves) = (Instant::now(), moves);
+            }
             match status.as_ref().ok().and_then(|status| self.leader_of_all(status)) {
                 Some(leader) => {
                     self.status = status?;
