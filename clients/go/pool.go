@@ -102,7 +102,24 @@ func (p *pool) close() {
 	p.mu.Lock()
 	p.runners.dismiss(len(p.runners.resting))
 	p.mu.Unlock()
-	p.goroutines.Wait()
+	ended := make(chan struct{})
+	go func() {
+		p.goroutines.Wait()
+		close(ended)
+	}()
+	for !isClosed(ended) && !p.hasOnlyAbandoned() {
+		select {
+		case <-ended:
+		case <-p.changed:
+		}
+	}
+}
+
+// hasOnlyAbandoned returns true if the handlers that still run are over their time limits.
+func (p *pool) hasOnlyAbandoned() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.abandoned > 0 && len(p.idle) == len(p.workers)
 }
 
 // stopJobs ends the contexts of all handlers, also of those that begin later.

@@ -69,7 +69,8 @@ func WorkAttemptsMax(n int) WorkOption { return func(s *workSettings) { s.attemp
 
 // WorkTimeout limits the time of an attempt, for jobs without a [Timeout]. The context of the
 // handler has this deadline. If the handler has not returned a second after it, the job fails and
-// frees its key. Up to 256 handlers that still run do not count towards the concurrency.
+// frees its key. Up to 256 handlers that still run do not count towards the concurrency, and
+// [Queue.Work] does not wait for any of them at its end.
 func WorkTimeout(d time.Duration) WorkOption { return func(s *workSettings) { s.timeout = d } }
 
 // DrainTimeout sets how long running jobs may continue after the context of [Queue.Work] has ended.

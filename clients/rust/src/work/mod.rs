@@ -201,7 +201,11 @@ impl Work {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let threads = self.concurrency.min(CONCURRENCY_MAX) + supervisor::ABANDONED_MAX;
         runtime.enable_all().max_blocking_threads(threads);
-        runtime.build().map_err(|error| Error::Io(Arc::new(error)))?.block_on(self.into_future())
+        let runtime = runtime.build().map_err(|error| Error::Io(Arc::new(error)))?;
+        let outcome = runtime.block_on(self.into_future());
+        // A handler that is over its time limit may never return.
+        runtime.shutdown_background();
+        outcome
     }
 }
 

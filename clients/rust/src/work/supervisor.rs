@@ -484,7 +484,7 @@ impl Supervisor {
 
     /// Whether the pool drains, has no handler left, and has settled its jobs or given up.
     fn is_over(&mut self) -> bool {
-        let is_idle = self.idle.len() == self.workers.len() && self.abandoned == 0;
+        let is_idle = self.idle.len() == self.workers.len();
         let Some(until) = self.drains_until.filter(|_| is_idle) else {
             return false;
         };
