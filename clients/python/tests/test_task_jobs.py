@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import pickle
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -61,6 +62,14 @@ class Login(pydantic.BaseModel):
     password: pydantic.SecretStr
 
 
+Item = TypeVar("Item")
+
+
+@dataclass
+class Crate(Generic[Item]):
+    items: list[Item]
+
+
 DAY = date(2026, 3, 1)
 CUSTOMER = Customer(since=DAY, creditLimit=Decimal("9.90"))
 
@@ -106,6 +115,8 @@ def received(annotation: str, argument: str, reply_to: str = "order.flow") -> An
             Order(Decimal(1), (Size.SMALL,), Order(Decimal(2))),
         ),
         ("list[Customer]", '[{"since": "2026-03-01", "creditLimit": "9.90"}]', [CUSTOMER]),
+        ("str", "1.10", "1.10"),
+        ("Crate[date]", '{"items": ["2026-03-01"]}', Crate([DAY])),
         # Annotations check nothing.
         ("date", '"tomorrow"', "tomorrow"),
         ("Decimal", "true", True),
@@ -282,9 +293,6 @@ def test_an_old_worker_gets_the_values_of_a_new_model_or_refuses_it() -> None:
         in_old_worker(NewPatch(dry_run=True))
 
 
-Item = TypeVar("Item")
-
-
 class Page(pydantic.BaseModel, Generic[Item]):
     item: Item
 
@@ -337,6 +345,59 @@ def test_a_field_of_a_dataclass_finds_the_version_that_has_it(
         assert versions(new.replace("dry_run", "removed")) == {"old"}
         assert versions(new.replace("dry_run", "older")) <= {"old", "new"}
     app.close()
+
+
+@pytest.mark.parametrize(
+    ("annotation", "argument"),
+    [("Mail", '{"to": "a", "cc": "b"}'), ("list[Patch]", '[{"cc": "b"}]'), ("Size | None", "9")],
+)
+def test_a_step_prefers_a_version_that_loses_nothing(
+    annotation: str, argument: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RINGWAY_OFFERS_JOBS", "1")
+    assert received("Patch | NewPatch", '{"dry_run": true}').dry_run
+    with pytest.raises(ringway.CannotRun, match="in this version"):
+        received(annotation, argument)
+
+
+def test_a_dataclass_in_a_model_loses_no_field() -> None:
+    task = ringway.Tasks("shop").task(name="f")(lambda _: None)
+    newer = task.payload(Page[Mail](item=Mail("a"))).replace('"to"', '"cc": 1, "to"').encode()
+    with pytest.raises(ringway.CannotRun, match="Mail has no field cc"):
+        read_call(newer)
+    assert ringway.FailedJob("shop", "1", "f", 1, "", newer).args[0]["item"]["cc"] == 1
+
+
+def test_steps_keep_texts_and_are_handled_only_after_their_last_attempt(
+    address: str, app: ringway.Tasks
+) -> None:
+    app.task(name="echo")(lambda value: value)
+    step = f'[a]\nqueue = "{app.name}"\ntask = "echo"\n'
+    with ringway.connect(address) as client:
+        client.flow(f"{app.name}-child").define(step)
+        flow = client.flow(app.name)
+        flow.define(f'{step}[b]\nqueue = "{app.name}-child.flow"\neach = "a"\njson_items = true')
+        with running(app.work):
+            result = flow.start(json.dumps(items := ["1.10", "", "null", 7])).wait(PATIENCE).result
+        assert json.loads(result or "") == items
+        app.queue.alter(ttl=0.05)
+        flow.define(step + 'retries = 1\nheaders = { ringway-on-failure = "alarm" }')
+        assert flow.start("1").wait(PATIENCE).state == "failed"
+        assert app.queue.stat()["messages"] == 1
+
+
+def test_calls_that_hang_in_threads_stop_neither_other_jobs_nor_the_end(app: ringway.Tasks) -> None:
+    release = threading.Event()
+
+    @app.task(retries=0)
+    async def wait(seconds: float) -> None:
+        await asyncio.to_thread(release.wait, seconds)
+
+    with running(partial(app.work, 40)):
+        hung = app.put_many(wait.options(timeout=0.2).prepare(10 * PATIENCE) for _ in range(40))
+        assert {job.wait(PATIENCE).state for job in hung} == {"dead"}
+        assert wait.put(0).wait(PATIENCE).state == "done"
+    release.set()
 
 
 def test_a_task_of_another_language_is_refused_whatever_its_payload_is() -> None:

@@ -28,8 +28,16 @@ const PAUSE_MS: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 30_000;
 
 /// The settings of a step that earlier versions refuse, whatever their values are.
-const SINCE_FORMAT_13: [&str; 7] =
-    ["after_failure", "after_timeout", "cancel", "tolerate", "priority", "time_limit", "headers"];
+const SINCE_FORMAT_13: [&str; 8] = [
+    "after_failure",
+    "after_timeout",
+    "cancel",
+    "tolerate",
+    "json_items",
+    "priority",
+    "time_limit",
+    "headers",
+];
 
 /// A valid definition.
 #[derive(Clone, PartialEq, Debug)]
@@ -60,6 +68,8 @@ pub struct Step {
     pub cancels: bool,
     /// How many of its items may fail without failing it.
     pub tolerates: u32,
+    /// Whether texts among its items keep their quotes.
+    pub has_json_items: bool,
     /// The step whose result is the payload, instead of the input of the instance.
     pub input: Option<usize>,
     /// The step whose result is a list; each item gets a message.
@@ -130,6 +140,7 @@ struct Written {
     #[serde(default)]
     cancel: bool,
     tolerate: Option<u32>,
+    json_items: Option<bool>,
     input: Option<String>,
     each: Option<String>,
     results: Option<Vec<String>>,
@@ -452,6 +463,7 @@ impl Written {
             branch: Branch::Main,
             cancels: self.cancel,
             tolerates: self.tolerate.unwrap_or(0),
+            has_json_items: self.json_items == Some(true),
             results: after.iter().copied().filter(is_wanted).collect(),
             after,
             input: self.input.as_ref().and_then(index),
@@ -471,6 +483,9 @@ impl Written {
 
     /// Checks the settings of its messages, and returns their headers.
     fn headers(&self, time_limit_ms: u64) -> Result<Vec<(String, String)>, String> {
+        if self.json_items.is_some() && self.each.is_none() {
+            return Err("json_items: only a step with each has items".into());
+        }
         if self.tolerate.is_some() && self.each.is_none() {
             return Err("tolerate: only a step with each has items that may fail".into());
         }

@@ -93,7 +93,8 @@ pub fn payload(
     Ok(match (definition.steps[at].each, definition.steps[at].input) {
         (Some(list), _) => {
             // A task has to tell the text "3" from the number.
-            let list = (list, definition.steps[at].task.is_some());
+            let step = &definition.steps[at];
+            let list = (list, step.task.is_some() || step.has_json_items);
             let items = match lists.entry(list) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(items(definition, instance, list)?),

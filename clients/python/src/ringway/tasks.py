@@ -219,10 +219,10 @@ class Tasks:
 
         :meth:`ringway.Queue.work` explains the arguments.
         """
-        import asyncio
+        from ringway.pool import loops
 
         limits: dict[str, Any] = dict(attempts=attempts, timeout=timeout, drain=drain, stop=stop)
-        asyncio.run(self.awork(concurrency, **limits))
+        loops.run(self.awork(concurrency, **limits))
 
     async def awork(
         self,

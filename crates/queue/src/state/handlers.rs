@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use ringway_jobs::words::to_json;
-use ringway_protocol::record::{ON_FAILURE, TASK, check_label};
+use ringway_protocol::record::{ON_FAILURE, check_label};
 use ringway_protocol::{Code, Record, Rejection};
-use ringway_workflows::task_of_call;
 
 use super::queue::Queue;
 use crate::containers::heap::heap;
 use crate::limits::HANDLERS_BYTES_MAX;
+use crate::log::failure_kind::task_of;
 
 const TOO_MANY: Rejection = Rejection::new(
     Code::TooLarge,
@@ -94,12 +94,6 @@ impl Queue {
             self.handlers().spared_until = BTreeMap::new();
         }
     }
-}
-
-/// Returns the task that a job names in its header, or else in its payload.
-pub(crate) fn task_of(job: &Record<'_>) -> Option<String> {
-    let named = job.header(TASK).map(|task| String::from_utf8_lossy(task).into_owned());
-    named.or_else(|| task_of_call(job.payload))
 }
 
 heap!(Handlers: of_tasks, spared_until);

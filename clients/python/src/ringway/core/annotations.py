@@ -18,18 +18,20 @@ from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
 from functools import cache, cached_property
+from time import monotonic
 from types import SimpleNamespace, UnionType
 from typing import Any, get_args, get_origin
 
 from ringway.core import models, scalars, typed
 from ringway.core.failures import FailedJob
 from ringway.core.flows import SUFFIX
-from ringway.core.job import REPLY_TO, CannotRun, Job
+from ringway.core.job import REPLY_TO, CannotRun, Job, RatherElsewhere
 
 Path = tuple[str | int, ...]
 _JSON = (str, int, float, bool, type(None), list, dict)
 _SEQUENCES = (list, tuple, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 _MAPPINGS = (dict, abc.Mapping, abc.MutableMapping)
+_ACCEPTED_SECONDS, _ACCEPTED_MAX = 600, 1024
 
 
 class Annotations:
@@ -37,11 +39,13 @@ class Annotations:
 
     def __init__(self, function: Callable[..., Any], name: str) -> None:
         self._function, self._name = function, name
+        self._accepted_until: dict[str, float] = {}
+        """What steps have lost in each pool. Their task is meant to read only a part."""
 
     def apply(self, job: Job, args: list[Any], kwargs: dict[str, Any], skip: int = 0) -> None:
         """Converts the arguments of a job in place. ``skip`` further ones come before them."""
         signature, hints = self._evaluated
-        if not hints:
+        if not any(hint is not str or job.has_caller for hint in hints.values()):
             return
         paths = [*[()] * skip, *(("args", at) for at in range(len(args)))]
         try:
@@ -60,6 +64,16 @@ class Annotations:
                 except (ValueError, RecursionError) as error:
                     why = f"wrong arguments for the task {self._name}: {name}: {error}"
                     raise CannotRun(why) from None
+        if conversion.losses:
+            self._prefer_newer_pool(job, conversion.losses)
+
+    def _prefer_newer_pool(self, job: Job, losses: list[str]) -> None:
+        if not job.may_be_offered:
+            kept = self._accepted_until if len(self._accepted_until) < _ACCEPTED_MAX else {}
+            self._accepted_until = kept | dict.fromkeys(losses, monotonic() + _ACCEPTED_SECONDS)
+        for loss in losses:
+            if self._accepted_until.get(loss, 0) < monotonic():
+                raise RatherElsewhere(f"in this version, {loss}")
 
     @cached_property
     def _evaluated(self) -> tuple[inspect.Signature, dict[str, Any]]:
@@ -69,7 +83,7 @@ class Annotations:
             return inspect.Signature(), {}
         names = getattr(inspect.unwrap(self._function), "__globals__", {})
         hints = {name: _hint(it.annotation, names) for name, it in signature.parameters.items()}
-        return signature, {name: hint for name, hint in hints.items() if not _is_plain(hint)}
+        return signature, {name: it for name, it in hints.items() if it is str or not _is_plain(it)}
 
 
 class _Conversion:
@@ -77,6 +91,8 @@ class _Conversion:
 
     def __init__(self, job: Job) -> None:
         self._payload = job.payload
+        self.losses: list[str] = []
+        """What the types of a step lack of its argument, as if they were of an older version."""
         self._is_step = job.headers.get(REPLY_TO, b"").endswith(SUFFIX.encode())
 
     def of(self, value: Any, hint: Any, path: Path, keeps_tuples: bool = False) -> Any:
@@ -99,35 +115,51 @@ class _Conversion:
                 for key, item in value.items()
             }
         if models.is_model(kind):
-            return models.read(kind, value)
+            model = models.read(kind, value)
+            if self._is_step and (loss := models.lacks_field(model, value)):
+                self.losses.append(loss)
+            return model
+        if kind is str and self._is_step and len(path) == 2 and type(value) in (int, float, bool):
+            return json.dumps(value) if type(value) is bool else self._digits(value, path)
         if isinstance(kind, type) and (self._is_step or kind is FailedJob):
             with suppress(*typed.MISFITS):
-                return self._of_class(value, kind, path)
+                return self._of_class(value, kind, parts, path)
+            if typed.is_supported(kind):
+                self.losses.append(f"the argument is no {kind.__name__}")
         return value
 
     def _of_union(self, value: Any, hints: tuple[Any, ...], path: Path, keeps_tuples: bool) -> Any:
-        """The first type that fits, unless the value has one of the types already."""
+        """The first type that fits without a loss, unless the value has one of the types."""
         if type(value) in hints:
             return value
         errors: list[ValueError] = []
+        earlier, results = self.losses, []
         for hint in hints:
+            self.losses = []
             try:
-                if (converted := self.of(value, hint, path, keeps_tuples)) is not value:
-                    return converted
+                converted = self.of(value, hint, path, keeps_tuples)
+                results.append((converted is value, self.losses, converted))
             except ValueError as error:
                 errors.append(error)
-        if errors:
+        self.losses = earlier
+        best = min(results, key=lambda it: (it[0], not it[0] and bool(it[1])), default=None)
+        if best is None or (best[0] and errors):
             raise errors[0]
-        return value
+        self.losses += best[1]
+        return best[2]
 
-    def _of_class(self, value: Any, kind: Any, path: Path) -> Any:
+    def _of_class(self, value: Any, kind: Any, parts: tuple[Any, ...], path: Path) -> Any:
         if name := scalars.name_of(kind):
             if name == "decimal" and type(value) in (int, float):
                 value = self._digits(value, path)
             return typed.read_scalar(value, name)
         if kind is FailedJob:
             return FailedJob.of(value)
-        hints = _field_hints(kind)
+        given = dict(zip(getattr(kind, "__parameters__", ()), parts, strict=False))
+        hints = {name: _substituted(hint, given) for name, hint in _field_hints(kind).items()}
+        if type(value) is dict and hasattr(kind, "__dataclass_fields__"):
+            unknown = value.keys() - typed.attribute_names(kind)
+            self.losses += [f"{kind.__name__} has no field {name}" for name in unknown]
         if issubclass(kind, tuple) and hints and type(value) is list:
             items = [hints.get(name, Any) for name in getattr(kind, "_fields", ())]
             value = self._of_items(value, items, path, True)
@@ -169,6 +201,14 @@ class _Conversion:
     @cached_property
     def _exact(self) -> Any:
         return json.loads(self._payload, parse_float=str)
+
+
+def _substituted(hint: Any, given: dict[Any, Any]) -> Any:
+    """The hint of a field of a generic class, with the arguments of that class."""
+    if isinstance(hint, typing.TypeVar):
+        return given.get(hint, Any)
+    variables = getattr(hint, "__parameters__", ()) if given and get_args(hint) else ()
+    return hint[tuple(given.get(it, Any) for it in variables)] if variables else hint
 
 
 def _hint(annotation: Any, names: dict[str, Any]) -> Any:

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ringway.core.calls import read_call
+from ringway.core.calls import parse_call, read_call
 from ringway.core.flows import decoded
-from ringway.core.job import Reject
+from ringway.core.job import CannotRun, Reject
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,5 +43,8 @@ class FailedJob:
     def _arguments(self) -> tuple[list[Any], dict[str, Any]]:
         try:
             return read_call(self.payload or b"")[1:]
+        except CannotRun:  # this version lacks their types, so they stay plain JSON
+            call = parse_call(self.payload or b"")
+            return call.get("args", []), call.get("kwargs", {})
         except Reject:  # that may be why the job has failed
             return [], {}

@@ -7,7 +7,7 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass
 from typing import Any
 
 from ringway.core import zones
@@ -61,6 +61,15 @@ def read(kind: Any, form: Any, is_exact: bool = False) -> Any:
     return model
 
 
+def lacks_field(model: Any, form: Any) -> str:
+    """Names a field of a JSON form that the model which was made of it has dropped."""
+    try:
+        _align(model, form)
+    except ValueError as why:
+        return str(why)
+    return ""
+
+
 def _value_of(unset: object) -> Any:
     if not isinstance(unset, Unset):
         raise TypeError(f"it has a value of the type {type(unset).__name__}")
@@ -86,6 +95,10 @@ def _align(value: Any, form: Any, is_set: bool = True) -> None:
     elif isinstance(form, dict) and isinstance(value, dict):
         _align(list(value.values()), list(form.values()), is_set)
     elif isinstance(form, dict) and is_dataclass(value):
+        if is_set and len(form) > len(fields(value)):
+            for key, item in form.items():
+                if not hasattr(value, key) and not isinstance(item, Unset):
+                    raise ValueError(f"{type(value).__name__} has no field {key}")
         _align([getattr(value, key, None) for key in form], list(form.values()), is_set)
     elif isinstance(form, list) and isinstance(value, list | tuple | deque):
         for inner, item in zip(value, form, strict=False):

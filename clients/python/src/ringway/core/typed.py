@@ -235,7 +235,7 @@ def _read_one(value: Any, name: str, unknown_fields: list[str] | None = None) ->
         and type(value) is dict
         and hasattr(kinds[0], "__dataclass_fields__")
     ):
-        unknown = value.keys() - _attribute_names(kinds[0])
+        unknown = value.keys() - attribute_names(kinds[0])
         unknown_fields += [f"{name.partition(':')[2]}.{it}" for it in sorted(unknown)]
     return read_object(value, kinds[0])
 
@@ -276,7 +276,7 @@ def _read_dataclass(kind: Any, given: dict[str, Any]) -> Any:
 
 
 @lru_cache(256)
-def _attribute_names(kind: Any) -> frozenset[object]:
+def attribute_names(kind: Any) -> frozenset[object]:
     """The fields of a dataclass, and the names that methods such as ``__post_init__`` may set."""
     members = (it for base in kind.__mro__ for it in vars(base).values())
     codes = [it.__code__ for it in members if type(it) is FunctionType]

@@ -20,7 +20,7 @@ from typing import Any
 from ringway import hooks
 from ringway.core.job import Job, Terms
 from ringway.errors import InvalidArgument
-from ringway.pool import outcomes
+from ringway.pool import loops, outcomes
 from ringway.pool.outcomes import Outcome
 from ringway.pool.runs import Run
 from ringway.pool.settings import Handler
@@ -168,7 +168,7 @@ class Runner:
     def _job_loop(self) -> asyncio.AbstractEventLoop:
         with self._starting:
             if self._loop is None and not self._is_closed:
-                loop = asyncio.new_event_loop()
+                loop = loops.new_loop()
                 threading.Thread(target=_run, args=[loop], name="ringway-jobs", daemon=True).start()
                 self._loop = loop
         if self._loop is None:
@@ -190,9 +190,4 @@ def _run(loop: asyncio.AbstractEventLoop) -> None:
         with suppress(SystemExit, KeyboardInterrupt):  # of a task that a job has started
             loop.run_forever()
             break
-    if tasks := asyncio.all_tasks(loop):
-        for task in tasks:
-            task.cancel()
-        loop.run_until_complete(asyncio.wait(tasks))
-    loop.run_until_complete(loop.shutdown_asyncgens())
-    loop.close()
+    loops.close(loop)

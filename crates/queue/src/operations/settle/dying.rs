@@ -126,11 +126,7 @@ impl Store {
             return false;
         }
         let record = record::first(self.segments[one.segment].record(one.offset));
-        let is_repeated = record.is_some_and(|(it, _)| {
-            it.header(REPEATS).is_some()
-                && it.header(REPLY_TO).is_some_and(|to| to.ends_with(SUFFIX.as_bytes()))
-                && names_step(&it)
-        });
+        let is_repeated = record.is_some_and(|(it, _)| has_next_attempt(&it));
         if reason != Reason::Deliveries || !is_repeated {
             return true;
         }
@@ -324,4 +320,11 @@ impl Store {
         self.stir(id, now.ns);
         self.offer(id, group);
     }
+}
+
+/// Returns true for a step that its workflow sends again if this message fails.
+pub(super) fn has_next_attempt(step: &ringway_protocol::Record<'_>) -> bool {
+    step.header(REPEATS).is_some()
+        && step.header(REPLY_TO).is_some_and(|to| to.ends_with(SUFFIX.as_bytes()))
+        && names_step(step)
 }

@@ -14,10 +14,10 @@ use ringway_workflows::words::fields;
 use crate::clock::Now;
 use crate::limits::HANDLER_TTL_MS;
 use crate::log::dead_letter::{QUEUE_HEADER, Reason};
+use crate::log::failure_kind::task_of;
 use crate::log::piece::Piece;
 use crate::state::control::label::Label;
 use crate::state::groups::GroupSlot;
-use crate::state::handlers::task_of;
 use crate::state::leases::Found;
 use crate::state::placements::Stored;
 use crate::store::Store;
@@ -73,6 +73,9 @@ impl Store {
         let Some((failed, _)) = record::first(self.segments[one.segment].record(one.offset)) else {
             return;
         };
+        if reason == Reason::Expired && super::dying::has_next_attempt(&failed) {
+            return;
+        }
         // The letter of another queue has had its handler there.
         let is_own = failed.header(QUEUE_HEADER).is_none_or(|it| it == name.as_bytes());
         let handler = queue.handler_of(&failed).filter(|it| is_own && check_label(it).is_ok());

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
@@ -11,6 +10,7 @@ from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, DEFAULT_TASK_QUEUE_NAME, ta
 from ringway.django.attempt import Worker
 from ringway.django.backend import RingwayBackend
 from ringway.errors import RingwayError
+from ringway.pool import loops
 
 
 class Command(BaseCommand):
@@ -39,6 +39,6 @@ class Command(BaseCommand):
             )
         limits = {"timeout": options["timeout"], "drain": options["drain"]}
         try:
-            asyncio.run(backend.work(queue, Worker(), options["concurrency"], **limits))
+            loops.run(backend.work(queue, Worker(), options["concurrency"], **limits))
         except RingwayError as error:
             raise CommandError(str(error)) from None
