@@ -8,8 +8,8 @@ use clap_complete::Shell;
 
 use crate::failure::{Failure, Outcome};
 use crate::{
-    bench, cert, cluster, compare, data, demo, doctor, flow, job, load, output, results, schedule,
-    secrets, serve, token, top, tune, usage,
+    bench, cert, cluster, compare, data, demo, doctor, flow, job, load, operate, output, results,
+    schedule, secrets, serve, token, top, tune, usage,
 };
 
 /// What follows the list of commands in `--help`.
@@ -63,6 +63,17 @@ enum Command {
     Flow(flow::FlowArguments),
     /// Run a function or a program for each message of a queue
     Work(Box<ringway_pool::WorkArguments>),
+    /// Say what needs attention, and what to do about it
+    Status(operate::status::StatusArguments),
+    /// Show failed jobs by task and kind of error, and retry or delete some
+    Failed(operate::failed::FailedArguments),
+    /// List connections and consumers, or close one
+    #[command(alias = "connections")]
+    Connection(operate::connection::ConnectionArguments),
+    /// Print the definitions of queues, groups, bindings, schedules and workflows
+    Export(operate::definitions::ExportArguments),
+    /// Create and change what a file of `export` defines, after a preview
+    Apply(operate::definitions::ApplyArguments),
     /// Show queues, shards and workers, live
     Top(Box<top::TopArguments>),
     /// Show what uses the memory and the disk of a server, by kind and by queue
@@ -114,6 +125,11 @@ pub fn run() -> ExitCode {
         Command::Flow(arguments) => flow::run(arguments),
         Command::Work(arguments) => ringway_pool::run(*arguments),
         Command::Usage(arguments) => usage::run(arguments),
+        Command::Status(arguments) => operate::status::run(&arguments),
+        Command::Failed(arguments) => operate::failed::run(arguments),
+        Command::Connection(arguments) => operate::connection::run(arguments),
+        Command::Export(arguments) => operate::definitions::export(arguments),
+        Command::Apply(arguments) => operate::definitions::apply(arguments),
         Command::Top(arguments) => top::run(*arguments),
         Command::Data(arguments) => data::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
@@ -155,7 +171,26 @@ fn forgiving(command: clap::Command) -> clap::Command {
         let argument = argument.ignore_case(has_value);
         if is_empty(&argument) { argument.env(None::<&str>) } else { argument }
     };
-    command.mut_args(forgive).mut_subcommands(forgiving)
+    with_usual_verbs(command.mut_args(forgive).mut_subcommands(forgiving))
+}
+
+/// Lets a command accept the verbs of other programs. `work list` stays the pool of a queue `list`.
+fn with_usual_verbs(mut command: clap::Command) -> clap::Command {
+    for (own, usual) in [
+        ("ls", "list"),
+        ("declare", "create"),
+        ("define", "create"),
+        ("set", "create"),
+        ("init", "create"),
+    ] {
+        let found = command.find_subcommand(own).map(|it| it.get_name().to_owned());
+        if let Some(own) = found
+            .filter(|_| command.find_subcommand(usual).is_none() && command.get_name() != "work")
+        {
+            command = command.mut_subcommand(own, |it| it.alias(usual));
+        }
+    }
+    command
 }
 
 /// Says what is wrong with the command line, or what `--help` asks for, and ends the program. A

@@ -112,7 +112,7 @@ impl Config {
             request_ms: plane.frame_ms,
             heartbeat_ms: plane.heartbeat_ms,
             auto_declare: plane.auto_declare,
-            names: http_names(&settings.http_names)?,
+            names: [http_names(&settings.http_names)?, addresses::own_names(settings)].concat(),
             ..GatewayConfig::default()
         })
         .with_spans(export.counts())

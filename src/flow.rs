@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use ringway_client::{Code, WORKFLOW_SUFFIX, Workflow, WorkflowList, WorkflowState};
 use ringway_command::remedy::failure;
+use ringway_operator::instances_in;
 use ringway_shell::input::payload;
 use ringway_shell::moment::Moment;
 use ringway_shell::{Session, SessionArguments, in_session};
@@ -15,6 +16,7 @@ use serde_json::json;
 
 pub use self::start::print_result;
 use crate::failure::{Failure, Outcome};
+use crate::operate::{Remote, finish};
 use crate::output::print;
 use crate::output::{one_line, print_rows};
 use crate::terminal;
@@ -64,6 +66,9 @@ enum Verb {
         /// Only instances that do not go on by themselves, with the reason
         #[arg(long)]
         stuck: bool,
+        /// Only instances in this state
+        #[arg(long, value_parser = ["running", "done", "failed", "cancelled"])]
+        state: Option<String>,
     },
     /// Run failed steps again, or one step that has failed or is under way
     Retry {
@@ -113,13 +118,15 @@ pub fn run(arguments: FlowArguments) -> Outcome {
         Verb::Define { file, name } => define(session, file, name.as_deref()),
         Verb::Start(arguments) => start::run(session, arguments),
         Verb::Show(instance) => show(session, &find(session, instance)?.1),
-        Verb::Ls { workflow: Some(workflow), stuck } => instances(session, &[workflow], *stuck),
-        Verb::Ls { workflow: None, stuck: true } => {
+        Verb::Ls { workflow: Some(workflow), stuck, state } => {
+            instances(session, &[workflow], *stuck, state.as_deref())
+        }
+        Verb::Ls { workflow: None, stuck: false, state: None } => list(session),
+        Verb::Ls { workflow: None, stuck, state } => {
             let all = workflows(session)?;
             session.warn_if_incomplete();
-            instances(session, &all.iter().collect::<Vec<_>>(), true)
+            instances(session, &all.iter().collect::<Vec<_>>(), *stuck, state.as_deref())
         }
-        Verb::Ls { workflow: None, stuck: false } => list(session),
         Verb::Retry { instance, step } => {
             let workflow = workflow_of(session, instance)?;
             workflow.retry(&instance.id, step.as_deref()).map_err(failure)?;
@@ -268,13 +275,24 @@ fn show(session: &Session, state: &WorkflowState) -> Outcome {
     print_rows(&["step", "queue", "state", "since", "result", "attempts"], 5, rows)
 }
 
-fn instances(session: &Session, names: &[&String], stuck: bool) -> Outcome {
+fn instances(
+    session: &mut Session,
+    names: &[&String],
+    stuck: bool,
+    state: Option<&str>,
+) -> Outcome {
     let mut found = Vec::new();
     for name in names {
         let workflow = session.client.workflow(name);
         let mut wanted = WorkflowList { stuck, limit: 1_000, ..WorkflowList::default() };
         loop {
-            let page = workflow.instances(&wanted).map_err(no_workflow(name))?;
+            let page = match state.map(str::to_lowercase) {
+                None => workflow.instances(&wanted).map_err(no_workflow(name))?,
+                Some(state) => {
+                    let queue = session.open(&format!("{name}{WORKFLOW_SUFFIX}"))?;
+                    finish(instances_in(&Remote(&session.client), queue, &state, wanted.clone()))?
+                }
+            };
             if let Some(last) = page.instances.last() {
                 wanted.after = last.id.clone();
             }

@@ -16,6 +16,7 @@ mod flow;
 mod html;
 mod job;
 mod load;
+mod operate;
 mod privileges;
 mod renewal;
 mod results;

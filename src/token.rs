@@ -80,6 +80,10 @@ struct CreateArguments {
     #[arg(long, value_name = "QUEUE")]
     administer: Vec<String>,
 
+    /// Queue whose figures, jobs and errors it may see, without payloads or changes; may repeat
+    #[arg(long, value_name = "QUEUE")]
+    watch: Vec<String>,
+
     /// Let it see the figures of the whole server
     #[arg(long)]
     operate: bool,
@@ -145,6 +149,7 @@ fn create(path: &Path, wanted: &CreateArguments) -> Outcome {
         put: wanted.put.clone(),
         take: wanted.take.clone(),
         administer: wanted.administer.clone(),
+        watch: wanted.watch.clone(),
         operate: wanted.operate,
         expires: wanted.expires.as_deref().map(expiry).transpose().map_err(|error| {
             Failure::usage(format!("expires: {error}"), "a length such as 90d works as well")
@@ -169,7 +174,10 @@ fn create(path: &Path, wanted: &CreateArguments) -> Outcome {
         document.insert(name, table.as_item().clone());
         Ok(())
     })?;
-    if [&entry.put, &entry.take, &entry.administer].iter().all(|scopes| scopes.is_empty()) {
+    if [&entry.put, &entry.take, &entry.administer, &entry.watch]
+        .iter()
+        .all(|scopes| scopes.is_empty())
+    {
         ringway_command::remark!(
             "ringway: '{name}' has no permission for any queue: see --put and --take"
         );
@@ -290,8 +298,16 @@ fn list(path: &Path, as_json: bool) -> Outcome {
         let operate = if entry.operate { "yes" } else { "no" };
         let scopes = [&entry.put, &entry.take, &entry.administer].map(|scopes| scopes.join(" "));
         let [put, take, administer] = scopes;
-        vec![name.clone(), put, take, administer, operate.to_owned(), expires]
+        vec![
+            name.clone(),
+            put,
+            take,
+            administer,
+            operate.to_owned(),
+            expires,
+            entry.watch.join(" "),
+        ]
     };
-    let heading = ["user", "put", "take", "administer", "operate", "expires"];
+    let heading = ["user", "put", "take", "administer", "operate", "expires", "watch"];
     print_rows(&heading, heading.len(), users.iter().map(row))
 }

@@ -44,6 +44,8 @@ pub struct Entry {
     pub take: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub administer: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub watch: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub operate: bool,
     /// A time, or the last day on which the token is valid; both in UTC.
@@ -77,6 +79,7 @@ impl Default for Entry {
             put: Vec::new(),
             take: Vec::new(),
             administer: Vec::new(),
+            watch: Vec::new(),
             operate: false,
             expires: None,
             messages_per_second: 0,
@@ -124,7 +127,11 @@ impl Entry {
             token,
             permissions: Permissions {
                 put: scopes(&self.put)?,
-                take: scopes(&self.take)?,
+                take: [
+                    scopes(&self.take)?,
+                    scopes(&self.watch)?.into_iter().map(Scope::watch_only).collect(),
+                ]
+                .concat(),
                 administer: scopes(&self.administer)?,
                 operate: self.operate,
             },

@@ -85,7 +85,15 @@ pub trait Gateway: Debug + Send + Sync {
     fn lifts_limits(&self) -> bool {
         true
     }
+
+    /// Returns the source of what needs attention beside the shards, such as a host that is down.
+    fn findings(&self) -> Option<Findings> {
+        None
+    }
 }
+
+/// Returns entries for the list of what needs attention. A shard calls it, so it must not wait.
+pub type Findings = Box<dyn Fn() -> Vec<ringway_jobs::attention::Entry>>;
 
 /// The gateway on one shard.
 pub trait Acceptor {

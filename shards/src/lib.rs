@@ -27,4 +27,5 @@ pub mod stats;
 pub mod storage;
 pub mod tracing;
 pub mod users;
+mod vitals;
 pub mod world;

@@ -15,6 +15,7 @@ mod history;
 mod liveness;
 mod loading;
 mod memory;
+mod operators;
 mod parts;
 mod retiring;
 mod sessions;
@@ -274,6 +275,7 @@ impl<W: World> Shard<W> {
         self.keep_accounts(); //  count the memory and the state of the queues that have changed
         self.watch_memory(); //   decide which requests to refuse for lack of memory
         self.note_history(); //   read the counters of the queues, if a minute has ended
+        self.serve_operators(); // judge the load, and list or close connections
         self.reap(); //           collect completions
         self.note_stored(); //    send the replies whose changes have reached the disk
         self.note_states(); //    for tests: the states in which fast paths run

@@ -1,6 +1,6 @@
 //! `ringway cluster`: creates a cluster, shows its members and changes them.
 
-mod http;
+pub mod http;
 mod tables;
 mod waiting;
 

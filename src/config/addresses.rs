@@ -102,3 +102,11 @@ pub fn http_names(text: &str) -> Result<Vec<String>, Failure> {
     };
     names.map(check).collect()
 }
+
+/// Returns the host names in the server's own addresses. Browsers are served under these too.
+pub fn own_names(settings: &Settings) -> Vec<String> {
+    let addresses = [&settings.listen, &settings.http_listen, &settings.advertise];
+    let names =
+        addresses.into_iter().flat_map(|it| it.split(',')).filter_map(|it| it.split(':').next());
+    names.filter(|name| name.contains(char::is_alphabetic)).map(str::to_owned).collect()
+}

@@ -1,4 +1,4 @@
-//! `ringway job ls`: the jobs of a queue, by state and tenant.
+//! `ringway job ls`: the jobs of a queue, by state, task and tenant.
 
 use clap::Args;
 use ringway_client::{JobList, JobState, LabelledJob};
@@ -22,6 +22,9 @@ pub struct ListArguments {
     /// Only jobs in this state, such as waiting, running, retrying, done or dead
     #[arg(long, value_name = "STATE")]
     state: Option<JobState>,
+    /// Only jobs of this task
+    #[arg(long, value_name = "NAME")]
+    task: Option<String>,
     /// Only jobs of this tenant
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
@@ -34,6 +37,7 @@ pub struct ListArguments {
 pub fn run(session: &mut Session, arguments: &ListArguments) -> Outcome {
     let (queue, count) = (session.open(&arguments.queue)?, arguments.count as usize);
     let (mut wanted, mut jobs) = (JobList::default(), Vec::new());
+    wanted.task.clone_from(&arguments.task);
     (wanted.state, wanted.tenant) = (arguments.state, arguments.tenant.clone());
     loop {
         let page = session.client.jobs(queue, &wanted).map_err(failure)?;

@@ -4,7 +4,6 @@
 //! the keys.
 
 mod reading;
-mod saturation;
 mod screen;
 mod table;
 
@@ -16,7 +15,9 @@ use clap::Args;
 use ringway_client::tokio::Client;
 use ringway_command::remedy::failure;
 use ringway_command::table::plain;
+use ringway_operator::survey::Survey;
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
 
 use self::reading::{Hidden, Reading};
 use self::table::{Table, View};
@@ -33,7 +34,7 @@ Examples:
   ringway top --once                 print them once, after a second
   ringway top --once --json | jq '.queues[] | select(.ready > 1000) | .queue'
 
-Keys: 1 2 3 or Tab choose queues, shards or workers; left and right the column to sort by, r the \
+Keys: 1 to 5 or Tab choose a table; left and right the column to sort by, r the \
 other way round; / shows only rows with a text; space pauses; q quits.";
 
 #[derive(Args)]
@@ -75,23 +76,25 @@ fn show(arguments: TopArguments) -> Outcome {
     let options = server.connect.options(&server.address, &server.token)?;
     let attempt = |options: &_| runtime.block_on(Client::connect(&server.address, options));
     let client = arguments.patience.connect(&options, attempt).map_err(failure)?;
-    let (prefix, every) = (arguments.prefix, arguments.every.0);
+    let (wanted, every) =
+        (Survey { prefix: arguments.prefix, ..Survey::default() }, arguments.every.0);
     if arguments.once {
-        return print_once(&runtime, &client, &prefix, (every, arguments.json));
+        return print_once(&runtime, &client, &wanted, (every, arguments.json));
     }
     if !std::io::stdout().is_terminal() {
         return Err(Failure::usage("this is no terminal", "add --once to print everything once"));
     }
     let mut hidden = Hidden::default();
-    let first = runtime.block_on(Reading::take(&client, &prefix, &mut hidden)).map_err(failure)?;
-    screen::run(first, &read_on((runtime, client), prefix, hidden, every))
+    let first = runtime.block_on(Reading::take(&client, &wanted, &mut hidden)).map_err(failure)?;
+    let (choice, wanted) = watch::channel(wanted);
+    screen::run(first, &read_on((runtime, client), wanted, hidden, every), &choice)
         .map_err(|error| Failure::failed(format!("the terminal has failed: {error}"), "try again"))
 }
 
 /// Reads again and again in a thread of its own, until the receiver is gone.
 fn read_on(
     (runtime, client): (Runtime, Client),
-    prefix: String,
+    wanted: watch::Receiver<Survey>,
     mut hidden: Hidden,
     every: Duration,
 ) -> Receiver<Result<Reading, String>> {
@@ -100,7 +103,8 @@ fn read_on(
         runtime.block_on(async {
             loop {
                 tokio::time::sleep(every).await;
-                let reading = Reading::take(&client, &prefix, &mut hidden).await;
+                let wanted = wanted.borrow().clone();
+                let reading = Reading::take(&client, &wanted, &mut hidden).await;
                 if sender.send(reading.map_err(|error| error.to_string())).is_err() {
                     break;
                 }
@@ -114,21 +118,21 @@ fn read_on(
 fn print_once(
     runtime: &Runtime,
     client: &Client,
-    prefix: &str,
+    wanted: &Survey,
     (every, as_json): (Duration, bool),
 ) -> Outcome {
     let (before, now) = runtime
         .block_on(async {
             let hidden = &mut Hidden::default();
-            let before = Reading::take(client, prefix, hidden).await?;
+            let before = Reading::take(client, wanted, hidden).await?;
             tokio::time::sleep(every).await;
-            Ok((before, Reading::take(client, prefix, hidden).await?))
+            Ok((before, Reading::take(client, wanted, hidden).await?))
         })
         .map_err(failure)?;
     if as_json {
         return print_document(&now.document(&before));
     }
-    if let Some(warning) = now.warning(Some(&before)) {
+    if let Some(warning) = now.warning() {
         print(format!("{warning}\n\n").as_bytes())?;
     }
     for view in View::ALL {

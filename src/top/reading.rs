@@ -6,15 +6,19 @@ use std::time::Instant;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ringway_client::tokio::Client;
 use ringway_client::{
-    Code, Error, FigureTable, Listed, WORKFLOW_SUFFIX, WorkflowList, WorkflowState,
+    Code, Error, FigureTable, QueueId, WORKFLOW_SUFFIX, WorkflowList, WorkflowState,
 };
+use ringway_operator::attention::Cause;
+use ringway_operator::overview::{self, Overview, Status};
+use ringway_operator::survey::{Rank, Ranked, Survey};
 use ringway_pool::report::{PoolReport, latest};
 use serde_json::{Map, Value, json};
 
-use super::saturation::{self, ShardLoad};
+use crate::operate::Remote;
 
-/// Queues whose figures are read: those with the most messages.
-const QUEUES_MAX: usize = 200;
+/// Queues whose figures are read: the first in the server's order. And entries of the status.
+const QUEUES_MAX: u32 = 200;
+const ENTRIES_MAX: u32 = 50;
 
 /// Stuck instances of a workflow that are read.
 const STUCK_MAX: u32 = 100;
@@ -33,9 +37,10 @@ pub struct Reading {
     /// Instances of workflows that do not go on by themselves.
     pub stuck: Vec<WorkflowState>,
     /// Queues that there are.
-    pub listed: usize,
-    /// Why further queues are not listed.
-    absence: Option<String>,
+    pub listed: u64,
+    pub status: Status,
+    /// The worst cause of each of these queues that needs attention.
+    pub causes: BTreeMap<String, Cause>,
 }
 
 /// Figures by their names.
@@ -74,57 +79,53 @@ impl Hidden {
 }
 
 impl Reading {
-    pub async fn take(client: &Client, prefix: &str, hidden: &mut Hidden) -> Result<Self, Error> {
+    pub async fn take(
+        client: &Client,
+        wanted: &Survey,
+        hidden: &mut Hidden,
+    ) -> Result<Self, Error> {
         // Users without the permission to operate see their queues.
         let shards = hidden.read("", client.stat_plane()).await?;
         let shards = shards.as_ref().map(Figures::all).unwrap_or_default();
-        let mut listed = client.list(prefix).await?;
-        let count = listed.len();
-        listed.sort_by_key(|queue| std::cmp::Reverse(queue.ready + queue.leased));
+        let Overview { status, queues: listed, totals, sections: [.., workflows], .. } =
+            overview_of(client, wanted).await?;
         let mut stuck = Vec::new();
-        for workflow in listed.iter().filter_map(|queue| queue.name.strip_suffix(WORKFLOW_SUFFIX)) {
+        let troubled = workflows.first.iter().filter(|(is_fine, _)| !is_fine);
+        for workflow in troubled.filter_map(|(_, name)| name.strip_suffix(WORKFLOW_SUFFIX)) {
             let wanted = WorkflowList { stuck: true, limit: STUCK_MAX, ..WorkflowList::default() };
             // Users may see the queue of a workflow and not its instances.
             let page = hidden.read(workflow, client.workflow(workflow).instances(&wanted)).await;
             stuck.extend(page.ok().flatten().unwrap_or_default().instances);
         }
         // The requests travel together, which saves most of the server's time for them.
-        let figures =
-            listed.into_iter().take(QUEUES_MAX).map(async |Listed { name, queue, .. }| {
-                match client.stat_queue(queue).await {
-                    // It was deleted a moment ago.
-                    Err(error) if error.code() == Some(Code::NoSuchQueue) => Ok(None),
-                    figures => Ok(Figures::all(&figures?).pop().map(|figures| (name, figures))),
-                }
-            });
+        let causes = listed.iter().filter_map(|it| Some((it.name.clone(), it.cause?))).collect();
+        let figures = listed.into_iter().map(async |Ranked { name, id, .. }| {
+            match client.stat_queue(QueueId(id)).await {
+                // It was deleted a moment ago.
+                Err(error) if error.code() == Some(Code::NoSuchQueue) => Ok(None),
+                figures => Ok(Figures::all(&figures?).pop().map(|figures| (name, figures))),
+            }
+        });
         let figures: Vec<_> = stream::iter(figures).buffer_unordered(AT_ONCE).try_collect().await?;
         let queues = figures.into_iter().flatten().collect();
         let pools = latest(client).await.unwrap_or_default();
-        let absence = client.absence().await?;
-        Ok(Self { at: Instant::now(), shards, queues, pools, stuck, listed: count, absence })
+        Ok(Self {
+            at: Instant::now(),
+            shards,
+            queues,
+            pools,
+            stuck,
+            listed: totals.queues,
+            status,
+            causes,
+        })
     }
 
-    /// Returns what is wrong with the whole server, if anything is.
-    pub fn warning(&self, before: Option<&Reading>) -> Option<String> {
-        if let Some(why) = &self.absence {
-            return Some(format!("Some queues are not shown: {}.", crate::terminal::line(why)));
-        }
-        if self.shards.iter().any(|shard| shard.get("disk_full") > 0) {
-            return Some("The disk is full: puts are refused.".to_owned());
-        }
-        let (before, seconds) = before.map(|before| (before, self.seconds_since(before)))?;
-        let rate = |now: &Figures, then: &Figures, name| {
-            now.get(name).saturating_sub(then.get(name)) as f64 / seconds
-        };
-        let messages = |now, then| rate(now, then, "puts") + rate(now, then, "takes");
-        let shards = self.shards.iter().zip(&before.shards).map(|(now, then)| ShardLoad {
-            busy: rate(now, then, "busy_ns") / 1e9,
-            messages: messages(now, then),
-        });
-        let queues = self.queues.iter().filter_map(|(name, now)| {
-            Some((name.as_str(), messages(now, before.queues.get(name)?)))
-        });
-        saturation::finding(&Vec::from_iter(shards), queues)
+    /// Returns the first entry that concerns the whole server.
+    pub fn warning(&self) -> Option<String> {
+        let mut entries = self.status.entries.iter();
+        let first = entries.find(|it| it.queue.is_none() || it.cause == Cause::HotShard)?;
+        Some(crate::terminal::line(&first.text))
     }
 
     /// Returns the seconds since an earlier reading.
@@ -158,7 +159,29 @@ impl Reading {
             "shards": shards.collect::<Vec<_>>(),
             "pools": self.pools,
             "stuck": self.stuck,
-            "warning": self.warning(Some(before)),
+            "warning": self.warning(),
+            "status": self.status,
         })
     }
+}
+
+/// The server selects queues by a prefix, but not by a pattern.
+async fn overview_of(client: &Client, wanted: &Survey) -> Result<Overview, Error> {
+    let fixed = wanted.prefix.split(['*', '>']).next().unwrap_or_default().to_owned();
+    let survey =
+        Survey { queues: QUEUES_MAX, entries: ENTRIES_MAX, prefix: fixed, ..wanted.clone() };
+    let mut all = overview::read(&Remote(client), &survey).await?;
+    if survey.prefix != wanted.prefix {
+        let causes = BTreeMap::from_iter(all.queues.drain(..).map(|it| (it.id, it.cause)));
+        for queue in client.list(&wanted.prefix).await? {
+            let (id, cause) = (queue.queue.0, causes.get(&queue.queue.0).copied().flatten());
+            let rank =
+                Rank(cause.is_none().into(), !(queue.ready + queue.leased), String::new(), id);
+            all.queues.push(Ranked { rank, name: queue.name, id, cause });
+        }
+        all.totals.queues = all.queues.len() as u64;
+        all.queues.sort_by(|one, other| one.rank.cmp(&other.rank));
+        all.queues.truncate(QUEUES_MAX as usize);
+    }
+    Ok(all)
 }

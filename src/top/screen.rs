@@ -10,14 +10,28 @@ use ratatui::style::{Color, Modifier, Style, Stylize};
 use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Cell as TableCell, Row, Table as Drawn, TableState};
 use ratatui::{DefaultTerminal, Frame};
+use ringway_operator::survey::{Sort, Survey};
+use tokio::sync::watch;
 
 use super::reading::Reading;
-use super::table::{Cell, Table, View};
+use super::table::{Cell, Table, View, urgency};
 
 /// How long the keys are waited for before new figures are looked for.
 const WAIT: Duration = Duration::from_millis(50);
 
-const HELP: &str = "1 2 3 4 view  <- -> sort  r reverse  / find  space pause  q quit";
+/// The server's order for each column of the queues.
+const SORTS: [Sort; 8] = [
+    Sort::Name,
+    Sort::Ready,
+    Sort::Leased,
+    Sort::Later,
+    Sort::Oldest,
+    Sort::Puts,
+    Sort::Acks,
+    Sort::Ready,
+];
+
+const HELP: &str = "1-5 view  <- -> sort  r reverse  / find  space pause  q quit";
 
 /// What is on the screen.
 struct Screen {
@@ -27,7 +41,7 @@ struct Screen {
     trouble: Option<String>,
     view: View,
     /// For each view the column to sort by, and whether in ascending order.
-    order: [(usize, bool); 4],
+    order: [(usize, bool); 5],
     filter: String,
     is_typing: bool,
     is_paused: bool,
@@ -35,8 +49,12 @@ struct Screen {
 }
 
 /// Shows readings until the user quits.
-pub fn run(first: Reading, readings: &Receiver<Result<Reading, String>>) -> io::Result<()> {
-    ratatui::run(|terminal| Screen::new(first).show(terminal, readings))
+pub fn run(
+    first: Reading,
+    readings: &Receiver<Result<Reading, String>>,
+    wanted: &watch::Sender<Survey>,
+) -> io::Result<()> {
+    ratatui::run(|terminal| Screen::new(first).show(terminal, readings, wanted))
 }
 
 impl Screen {
@@ -46,7 +64,7 @@ impl Screen {
             before: None,
             trouble: None,
             view: View::Queues,
-            order: [(1, false), (0, true), (0, true), (3, false)],
+            order: [(1, false), (0, true), (0, true), (3, false), (0, true)],
             filter: String::new(),
             is_typing: false,
             is_paused: false,
@@ -58,8 +76,13 @@ impl Screen {
         mut self,
         terminal: &mut DefaultTerminal,
         readings: &Receiver<Result<Reading, String>>,
+        wanted: &watch::Sender<Survey>,
     ) -> io::Result<()> {
         loop {
+            // The server chooses among all queues, of which a reading has only some.
+            let search =
+                if self.view == View::Queues { self.filter.clone() } else { String::new() };
+            wanted.send_modify(|it| (it.sort, it.search) = (SORTS[self.order[0].0], search));
             terminal.draw(|frame| self.draw(frame))?;
             loop {
                 let mut is_new = false;
@@ -115,7 +138,7 @@ impl Screen {
         let (column, is_ascending) = &mut self.order[at];
         match key.code {
             KeyCode::Char('q') | KeyCode::Esc => return false,
-            KeyCode::Char(digit @ '1'..='4') => {
+            KeyCode::Char(digit @ '1'..='5') => {
                 self.view = View::ALL[digit as usize - '1' as usize]
             }
             KeyCode::Tab => self.view = View::ALL[(at + 1) % View::ALL.len()],
@@ -140,10 +163,16 @@ impl Screen {
             |cell: &Cell| matches!(cell, Cell::Text(text) if text.contains(&self.filter));
         table.rows.retain(|row| row.iter().any(is_found));
         let (column, is_ascending) = self.order[self.view as usize];
+        if self.view == View::Attention {
+            return table;
+        }
         table.rows.sort_by(|one, other| {
             let order = one[column].compare(&other[column]);
             if is_ascending { order } else { order.reverse() }
         });
+        if self.view == View::Queues {
+            table.rows.sort_by_key(|row| urgency(&self.now, row));
+        }
         table
     }
 
@@ -151,24 +180,27 @@ impl Screen {
         let areas = Layout::vertical([
             Constraint::Length(1),
             Constraint::Length(1),
+            Constraint::Length(1),
             Constraint::Min(2),
             Constraint::Length(1),
         ]);
-        let [head, tabs, body, foot] = areas.areas(frame.area());
+        let [verdict, head, tabs, body, foot] = areas.areas(frame.area());
+        let color = if self.now.status.entries.is_empty() { Color::Green } else { Color::Red };
+        let summary = crate::terminal::line(&self.now.status.summary());
+        frame.render_widget(self.trouble.is_none().then(|| Line::raw(summary).fg(color)), verdict);
         frame.render_widget(self.summary(), head);
         let tab = |view: View| {
             let style = if view == self.view { Style::new().reversed() } else { Style::new() };
             Span::styled(format!(" {} {} ", view as usize + 1, view.name()), style)
         };
         let found = match (self.is_typing, &self.filter[..]) {
-            (true, filter) => format!("  find: {filter}_"),
+            (true, filter) => format!("find: {filter}_  "),
             (false, "") => String::new(),
-            (false, filter) => format!("  only rows with '{filter}'"),
+            (false, filter) => format!("only rows with '{filter}'  "),
         };
-        let tabs_line = View::ALL.map(tab).into_iter().chain([Span::raw(found)]);
-        frame.render_widget(Line::from_iter(tabs_line), tabs);
+        frame.render_widget(Line::from_iter(View::ALL.map(tab)), tabs);
         self.draw_table(frame, body);
-        frame.render_widget(Line::raw(HELP).dim(), foot);
+        frame.render_widget(Span::raw(found) + HELP.dim(), foot);
     }
 
     /// One line about the whole server.
@@ -183,8 +215,6 @@ impl Screen {
         };
         let memory = self.now.shards.first().map_or(0, |shard| shard.get("memory_bytes"));
         let pause = if self.is_paused { "  PAUSED" } else { "" };
-        let warning =
-            self.now.warning(self.before.as_ref()).map(|warning| format!("{warning}  ").red());
         let figures = Span::raw(format!(
             "Ringway  {} queues  {} requests/s  {} put/s  memory {}{pause}",
             self.now.listed,
@@ -192,7 +222,7 @@ impl Screen {
             Cell::Count(sum(4)),
             Cell::Bytes(memory),
         ));
-        Line::from_iter(warning.into_iter().chain([figures])).bold()
+        Line::from(figures).bold()
     }
 
     fn draw_table(&mut self, frame: &mut Frame<'_>, area: ratatui::layout::Rect) {

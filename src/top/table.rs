@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ringway_operator::attention::Cause;
 use ringway_pool::report::{PoolReport, WorkerReport};
 
 use super::reading::{Figures, Reading};
@@ -16,10 +17,12 @@ pub enum View {
     Shards,
     Workers,
     Workflows,
+    Attention,
 }
 
 impl View {
-    pub const ALL: [View; 4] = [View::Queues, View::Shards, View::Workers, View::Workflows];
+    pub const ALL: [View; 5] =
+        [View::Queues, View::Shards, View::Workers, View::Workflows, View::Attention];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -27,6 +30,7 @@ impl View {
             View::Shards => "Shards",
             View::Workers => "Workers",
             View::Workflows => "Stuck workflows",
+            View::Attention => "Attention",
         }
     }
 }
@@ -121,13 +125,18 @@ impl Table {
         match view {
             View::Queues => {
                 let rows = now.queues.iter().map(|(name, figures)| {
-                    let pools = state_of_pools(name, now, before);
                     let before = before.and_then(|before| before.queues.get(name));
-                    queue(name, &Subject { figures, before, seconds }, pools)
+                    queue(
+                        name,
+                        &Subject { figures, before, seconds },
+                        now.causes.get(name).copied(),
+                    )
                 });
                 let headings =
                     &["queue", "ready", "leased", "later", "oldest", "put/s", "done/s", "state"];
-                Self { headings, rows: rows.collect() }
+                let mut rows = Vec::from_iter(rows);
+                rows.sort_by_key(|row| urgency(now, row));
+                Self { headings, rows }
             }
             View::Shards => {
                 let rows = now.shards.iter().enumerate().map(|(number, figures)| {
@@ -147,6 +156,16 @@ impl Table {
                     "queue", "process", "state", "job for", "jobs", "errors", "restarts", "memory",
                 ];
                 Self { headings, rows: rows.collect() }
+            }
+            View::Attention => {
+                let rows = now.status.entries.iter().map(|entry| {
+                    let age = Cell::Seconds(wall_ms().saturating_sub(entry.since_ms) as f64 / 1e3);
+                    vec![Cell::Text(format!("{}: {}", entry.severity.name(), entry.text)), age]
+                });
+                Self {
+                    headings: &["entry (`ringway status` has the remedies)", "age"],
+                    rows: rows.collect(),
+                }
             }
             View::Workflows => {
                 let rows = now.stuck.iter().map(|instance| {
@@ -171,11 +190,18 @@ impl Table {
     }
 }
 
+/// Returns a key that puts the row of a queue first if it needs attention.
+pub fn urgency(now: &Reading, row: &[Cell]) -> (bool, Option<Cause>) {
+    let cause = now.causes.get(&row[0].to_string()).copied();
+    (cause.is_none(), cause)
+}
+
 fn wall_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
 
-fn queue(name: &str, queue: &Subject<'_>, pools: Option<&'static str>) -> Vec<Cell> {
+fn queue(name: &str, queue: &Subject<'_>, cause: Option<Cause>) -> Vec<Cell> {
+    let limit = if queue.get("limited") > 0.0 { "limited" } else { "" };
     vec![
         Cell::Text(name.to_owned()),
         Cell::Count(queue.get("ready")),
@@ -184,7 +210,7 @@ fn queue(name: &str, queue: &Subject<'_>, pools: Option<&'static str>) -> Vec<Ce
         Cell::Seconds(queue.get("oldest_age_ms") / 1e3),
         Cell::Count(queue.rate("puts")),
         Cell::Count(queue.rate("acks")),
-        Cell::Text(pools.unwrap_or_else(|| state(name, queue)).to_owned()),
+        Cell::Text(cause.map_or(limit, Cause::label).to_owned()),
     ]
 }
 
@@ -215,35 +241,4 @@ fn worker(pool: &PoolReport, worker: &WorkerReport) -> Vec<Cell> {
         Cell::Count(worker.restarts as f64),
         Cell::Bytes(worker.memory_bytes),
     ]
-}
-
-/// Names what is wrong with the pools of a queue, if there is anything.
-fn state_of_pools(name: &str, now: &Reading, before: Option<&Reading>) -> Option<&'static str> {
-    let errors = |pool: &PoolReport| pool.workers.iter().map(|worker| worker.errors).sum::<u64>();
-    let cannot_start = |worker: &WorkerReport| {
-        worker.state == "pausing" || worker.state == "starting" && worker.restarts > 0
-    };
-    now.pools.iter().filter(|pool| pool.queue == name).find_map(|pool| {
-        if !pool.workers.is_empty() && pool.workers.iter().all(cannot_start) {
-            return Some("workers fail");
-        }
-        let is_same = |it: &&PoolReport| (&it.host, it.pid) == (&pool.host, pool.pid);
-        let before = before?.pools.iter().find(is_same)?;
-        (errors(pool) > errors(before)).then_some("jobs fail")
-    })
-}
-
-/// Names what an operator should look at, if there is anything.
-fn state(name: &str, queue: &Subject<'_>) -> &'static str {
-    let is_old = queue.get("ready") > 0.0 && queue.get("oldest_age_ms") > 60_000.0;
-    match queue.figures.get("paused") {
-        0 if queue.rate("refused") > 0.0 => "full",
-        0 if queue.rate("expired_leases") > 0.0 => "slow",
-        0 if is_old && queue.rate("takes") == 0.0 && !name.ends_with(".dead") => {
-            if queue.get("limited") > 0.0 { "limited" } else { "stuck" }
-        }
-        0 if queue.rate("dead_lettered") > 0.0 => "failing",
-        0 => "",
-        _ => "paused",
-    }
 }

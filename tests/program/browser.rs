@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::command::{Finished, Server, free_address, run};
 use crate::flow::start_stuck;
+use crate::operating::fail_jobs;
 use crate::outcomes::{BROKEN_POOL, ask, reject};
 use crate::waiting::succeeds;
 
@@ -95,8 +96,9 @@ impl Browser {
         self.wait(&format!("$('{selector}')?.textContent.includes({})", json!(text)));
     }
 
-    /// Waits until no cell and no card is cut off, on a phone and on a laptop.
+    /// Waits until no value is missing, and no cell or card is cut off, on a phone and on a laptop.
     fn fits(&self) {
+        self.wait("!/null|undefined|NaN/.test(document.body.innerText)");
         for width in [390, 1366] {
             // A window cannot be as narrow as a phone.
             let params =
@@ -143,8 +145,8 @@ fn an_operator_looks_into_queues_and_empties_them() {
     client.nack_with(&failed, &[failed.all()], Retry::Never).expect("it becomes a dead letter");
     let browser = Browser::open(&format!("http://{}/", server.address));
 
-    browser.wait("document.querySelector('#state').textContent.endsWith('1 dead letter')");
-    browser.wait("document.querySelector('#dead').textContent.includes('rejected')");
+    browser.sees("#state", "orders/eu has 1 dead letter");
+    browser.wait("document.querySelector('#attention').textContent.includes('rejected')");
     browser.fits();
     browser.click("orders/eu");
     browser.wait("document.querySelector('#messages')?.textContent.includes('second')");
@@ -205,10 +207,10 @@ fn the_page_shows_errors_and_tracebacks_as_text_and_marks_failing_pools() {
         reject(&client, "jobs", "<b>no card</b>", &traceback);
     }
     let browser = Browser::open(&format!("http://{}/", server.address));
-    browser.wait("document.querySelector('#dead').textContent.includes('<b>no card</b>')");
+    browser.wait("document.querySelector('#attention').textContent.includes('<b>no card</b>')");
     browser.wait("/second.*<b>no card/.test(document.querySelector('#stuck').textContent)");
     let deadline = Instant::now() + PATIENCE;
-    let is_marked = "document.querySelector('#pools').textContent.includes('cannot start')";
+    let is_marked = "document.querySelector('#attention').textContent.includes('cannot start')";
     while browser.value(is_marked) != true {
         assert!(Instant::now() < deadline, "the pool is not marked");
         client.report(jobs, BROKEN_POOL).expect("reported");
@@ -292,7 +294,7 @@ fn an_operator_retries_deletes_and_cancels_single_messages() {
     assert_eq!(client.stat_queue(jobs).expect("its figures").get(0, "messages"), 0);
     browser.sees("#state", "Healthy");
     browser.click("Pause takes");
-    browser.sees("#state", "1 queue needs attention");
+    browser.sees("#state", "are paused");
     browser.fits();
 }
 
@@ -385,7 +387,7 @@ fn a_refused_schedule_is_in_the_verdict_until_it_is_paused() {
     let rule = json!({ "cron": "* * * * * *", "payload": "<b>report</b>" });
     ask(&server, "PUT schedules/jobs?name=often", &rule);
     let browser = Browser::open(&format!("http://{}/", server.address));
-    browser.sees("#state", "1 schedule is refused");
+    browser.sees("#state", "has left out its last run");
     browser.sees("#schedules", "the previous run is not finished");
     browser.click("often");
     browser.sees("#content", "<b>report</b>");
@@ -434,8 +436,8 @@ fn an_operator_lists_jobs_and_sees_the_limit_that_holds_them_back() {
     let long = TakeOptions { lease: PATIENCE * 5, messages_max: 1, ..TakeOptions::default() };
     let _running = client.take(jobs, &long).expect("taken");
     browser.sees("#queues", "held back by the limit: concurrency");
-    browser.click("messages fail for good");
-    browser.sees("#messages", "no card");
+    browser.click("failing");
+    browser.sees("#failures", "no card");
 
     ["Close", "shop", "Its jobs"].iter().for_each(|text| browser.click(text));
     let shows = |ids: &[&str]| {
@@ -476,23 +478,80 @@ fn no_edge_of_a_workflow_passes_behind_a_step() {
     assert_eq!(browser.value(hidden), 0);
 }
 
-/// A real load would make this a timed test, so the page gets the figures of a busy shard.
 #[ignore = "needs Chromium"]
 #[test]
-fn the_page_names_a_queue_that_saturates_its_shard() {
-    let server = Server::start(&["--shards", "2"]);
+fn an_operator_does_the_daily_tasks_in_a_cluster() {
+    let cluster = crate::cluster::Cluster::of(2, &[]);
+    let (server, client) = (cluster.server(1), cluster.client());
+    let slow = ("<b>mail", "Timeout: <i>late");
+    fail_jobs(&client, "shop", &[slow, slow, slow, ("bill", "Declined")]);
+    client.declare("other", None).expect("made");
     let browser = Browser::open(&format!("http://{}/", server.address));
-    browser.sees("#state", "Healthy");
-    browser.value(
-        r#"readSamples = async () => {
-            const seconds = performance.now() / 1000;
-            return parse(`ringway_busy_seconds_total{shard="0"} 0
-                ringway_busy_seconds_total{shard="1"} ${seconds}
-                ringway_messages_put_total{shard="1"} ${seconds * 1000}
-                ringway_queue_put_total{queue="jobs"} ${seconds * 1000}`.replace(/^ +/gm, ""));
-        }, true"#,
+    browser.sees("#members", concat!("follower", env!("CARGO_PKG_VERSION")));
+    browser.sees("#shards", " %");
+    browser.value("$('#search input').focus()");
+    browser.write("THE");
+    browser.wait("$('#queues tbody').rows.length === 1");
+    browser.fits();
+
+    let click = |texts: &[&str]| texts.iter().for_each(|text| browser.click(text));
+    click(&["queue shop", "3 jobs"]);
+    browser.sees("#letters", "<i>late");
+    browser.fits();
+    browser.value("$('#letters input').click()");
+    click(&["Delete selected", "Yes"]);
+    browser.sees("#outcome", "1 job deleted.");
+    click(&["Retry", "Yes"]);
+    browser.sees("#outcome", "2 jobs retried.");
+
+    let long = TakeOptions { lease: PATIENCE * 5, ..TakeOptions::default() };
+    let _held = client.take(client.open("shop").expect("it exists"), &long).expect("taken");
+    click(&["Its queue", "Its consumers"]);
+    browser.sees("#connections", "holds 1 message");
+    browser.fits();
+    click(&["Disconnect", "Yes"]);
+    browser.sees("#outcome", "It is closed.");
+
+    browser.click("Close");
+    browser.wait("location.hash === ''");
+    click(&["Definitions", "Export"]);
+    browser.wait("$('textarea').value.includes('[queues.shop.options]')");
+    browser.value(r#"$('textarea').value = 'queues.other.bindings = ["news.*"]'"#);
+    browser.click("Preview changes");
+    browser.sees("#changes", "bind other to news.*");
+    browser.fits();
+    click(&["Apply", "Yes"]);
+    browser.sees("#outcome", "1 change made.");
+    browser.value("location.hash = 'queue=other'");
+    browser.wait("Boolean($('#definition')) && ($('#definition').open = $('#test').open = true)");
+    browser.sees("#definition", "bound to: news.*");
+    browser.value("$('#test input').focus()");
+    browser.write("<b>hello");
+    browser.sees("#messages", "<b>hello");
+}
+
+#[ignore = "needs Chromium and HAProxy"]
+#[test]
+fn the_page_works_under_the_sub_path_of_a_proxy() {
+    let (server, front) = (Server::start(&["--shards=1"]), free_address());
+    server.queue(&["declare", "jobs"]).well();
+    let (back, file) = (&server.address, tempfile::NamedTempFile::new().expect("a file"));
+    let rules = format!(
+        "listen tools\nmode http\nbind {front}\nserver one {back}\n\
+        http-request deny unless {{ path_beg /tools/queues }}\n\
+        http-request set-header host {back}\n\
+        http-request replace-path /tools/queues/?(.*) /\\1\n"
     );
-    browser.sees("#state", "jobs saturates shard 1 while others idle: use more queues, or");
+    std::fs::write(&file, rules).expect("written");
+    // The proxy ends when this process closes the pipe, also after a failure.
+    let mut proxy = Command::new("sh");
+    proxy.args(["-c", "haproxy -q -n 100 -f \"$0\" & read _; kill $!"]).arg(file.path());
+    let mut proxy = proxy.stdin(Stdio::piped()).spawn().expect("a shell");
+    succeeds("the proxy listens", PATIENCE, || std::net::TcpStream::connect(&front));
+    let browser = Browser::open(&format!("http://{front}/tools/queues"));
+    ["jobs", "Pause takes"].iter().for_each(|text| browser.click(text));
+    browser.sees("#state", "Takes of jobs are paused.");
+    proxy.wait().expect("it ends");
 }
 
 #[ignore = "needs chromedriver"]

@@ -31,6 +31,7 @@ mod load;
 mod memory;
 mod metrics;
 mod one_port;
+mod operating;
 mod outcomes;
 mod pages;
 mod ports;

@@ -130,7 +130,7 @@ fn what_needs_attention_has_a_reason() {
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
                 // The second message finds no room.
-                let _ = client.put(full, &["one", "two"]);
+                let _ = client.put(full, &["one"]);
                 client.put(failing, &["one"]).expect("put");
                 let taken = client.take(failing, &TakeOptions::default()).expect("taken");
                 client.nack_with(&taken, &[taken.all()], Retry::Never).expect("given back");

@@ -17,11 +17,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const ACCEPT: &str = "accept: text/event-stream";
 
 /// A folder with the file of the users.
-struct Users(TempDir);
+pub struct Users(TempDir);
 
 impl Users {
     /// Two users: `shop` puts orders, `worker` takes and administers them.
-    fn make() -> Self {
+    pub fn make() -> Self {
         let users = Self(tempfile::tempdir().expect("a temporary folder"));
         users.create("shop", &["--put", "orders"]);
         users.create("worker", &["--take", "orders", "--administer", "orders"]);
@@ -37,28 +37,28 @@ impl Users {
     }
 
     /// Makes a user, and stores its token in a file of its name.
-    fn create(&self, name: &str, arguments: &[&str]) {
+    pub fn create(&self, name: &str, arguments: &[&str]) {
         let token = self.token(&[&["create", name], arguments].concat()).well();
         fs::write(self.path(name), token).expect("written");
     }
 
-    fn serve(&self, arguments: &[&str]) -> Server {
+    pub fn serve(&self, arguments: &[&str]) -> Server {
         let (users, audit) = (self.path("users.toml"), self.path("audit.json"));
         let own = ["--shards", "2", "--users", &users, "--audit-log", &audit];
         Server::start(&[&own, arguments].concat())
     }
 
-    fn options(&self, name: &str) -> Options {
+    pub fn options(&self, name: &str) -> Options {
         let token = fs::read_to_string(self.path(name)).expect("a token");
         Options { token: token.trim().to_owned(), ..Options::default() }
     }
 
-    fn client(&self, server: &Server, name: &str) -> Client {
+    pub fn client(&self, server: &Server, name: &str) -> Client {
         server.client_with(&self.options(name))
     }
 
     /// The lines of the audit log, once one of them fits.
-    fn audited(&self, fits: impl Fn(&Value) -> bool) -> Vec<Value> {
+    pub fn audited(&self, fits: impl Fn(&Value) -> bool) -> Vec<Value> {
         succeeds("the audit log has the line", PATIENCE, || {
             let text = fs::read_to_string(self.path("audit.json")).unwrap_or_default();
             let whole = text.rfind('\n').map_or("", |end| &text[..end]);

@@ -13,7 +13,7 @@ const LAYERS: &[&[&str]] = &[
     &["path"],
     &["gateway", "replication"],
     &["storage", "users", "tracing", "shedding", "encryption", "executor"],
-    &["queue"],
+    &["queue", "vitals"],
     &["stats", "reports"],
     &["world", "origin"],
     &["machine"],
@@ -22,7 +22,7 @@ const LAYERS: &[&[&str]] = &[
 
 /// Those of the queues. All data structures are below the store.
 const QUEUE_LAYERS: &[&[&str]] = &[
-    &["history", "listing", "invariants"],
+    &["history", "listing", "survey", "invariants"],
     &["stores"],
     &["replay"],
     &["accounts"],

@@ -10,6 +10,7 @@
 pub mod fifo;
 pub mod glutton;
 pub mod jobs;
+pub mod operator;
 pub mod peer;
 pub mod pools;
 pub mod queues;

@@ -50,7 +50,7 @@ use crate::wire::{Body, Envelope, LayoutId};
 use health::Health;
 use progress::{Progress, conflict};
 use ringway_gateway::cluster::{Answer, Request, Survey};
-use ringway_gateway::resources::Resources;
+use ringway_gateway::resources::Monitor;
 use ringway_proto::ClusterStatus;
 use ringway_protocol::{Code, Rejection};
 use ringway_shards::storage::StorageError;
@@ -265,12 +265,14 @@ impl Coordinator {
 
     /// Notes the resources of this host for its next reports. Returns the status with those of all
     /// members.
-    pub fn survey(&mut self, own: Resources) -> Survey {
-        self.node.host_report_mut().resources = Some(own);
+    pub fn survey(&mut self, own: &Monitor) -> Survey {
+        let report = self.node.host_report_mut();
+        (report.resources, report.counters) = (Some(own.read()), own.counters());
         let reports = self.node.roster().members.iter().map(|it| self.node.report_of(it.id));
-        let (resources, drivers) =
-            reports.map(|it| (it.resources.unwrap_or_default(), it.drivers.clone())).unzip();
-        Survey { status: self.status(), resources, drivers }
+        let (resources, drivers, counters) = reports
+            .map(|it| (it.resources.unwrap_or_default(), it.drivers.clone(), it.counters.clone()))
+            .collect();
+        Survey { status: self.status(), resources, drivers, counters }
     }
 }
 

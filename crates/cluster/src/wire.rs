@@ -245,6 +245,9 @@ pub struct Report {
     /// In a further group: whether its host knows no leader of group 0.
     #[prost(bool, tag = 45)]
     pub lacks_coordinator: bool,
+    /// The counters of its process, so that the metrics of each host show all of them.
+    #[prost(message, repeated, tag = 46)]
+    pub counters: Vec<ringway_gateway::resources::Counter>,
 }
 
 /// What the leader holds against a member. The next leader continues with it.

@@ -55,6 +55,11 @@ impl Failure {
         }
     }
 
+    /// Gives it another exit code.
+    pub fn with_code(self, code: u8) -> Self {
+        Self { code, ..self }
+    }
+
     fn new(code: u8, sentence: impl Display, remedy: impl Display) -> Self {
         let name = if code == 2 { "Usage" } else { "Failed" };
         Self { code, text: format!("{sentence}; {remedy}"), name: name.to_owned(), is_said: false }

@@ -1,5 +1,6 @@
 //! Text files as editors and shells save them, and numbers of things.
 
+pub use ringway_values::several;
 use std::io;
 use std::path::Path;
 
@@ -22,11 +23,6 @@ pub fn decode(bytes: Vec<u8>) -> Option<String> {
         [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
         _ => String::from_utf8(bytes).ok(),
     }
-}
-
-/// `1 queue`, `2 queues`.
-pub fn several(count: u64, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -20,23 +20,29 @@ const PURPOSES: [&str; 3] = ["sec-purpose", "purpose", "x-moz"];
 
 /// Refuses browsers whose request comes from another site, or goes to a name that is neither
 /// `localhost` nor one of `names`.
-pub fn admit(head: &Parts, names: &[String]) -> Result<(), Refused> {
+pub fn admit(head: &Parts, is_own: impl Fn(&str) -> bool) -> Result<(), Refused> {
     if !is_browser(&head.headers) {
         return Ok(());
     }
     let host = authority(head);
     let name = host.as_ref().map(Authority::host).unwrap_or_default();
-    let is_known = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || name.eq_ignore_ascii_case("localhost")
-        || names.iter().any(|known| known.eq_ignore_ascii_case(name));
-    if !is_known {
+    let is_known = |name: &str| {
+        name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || name.eq_ignore_ascii_case("localhost")
+            || is_own(name)
+    };
+    if !is_known(name) {
         return Err(refused(format!(
             "browsers are served under localhost, an IP address or a name of --http-names, \
              not under '{name}'"
         )));
     }
+    // A proxy may have replaced the Host. The browser still knows that the page is its own.
+    let origin = || of_url(text(head.headers.get(header::ORIGIN)?))?.parse::<Authority>().ok();
+    let is_behind_proxy = head.headers.get(SITE).is_some_and(|site| site == "same-origin")
+        && origin().is_some_and(|origin| is_known(origin.host()));
     match comes_from_here(head, host.as_ref()) {
-        Some(false) => Err(refused("web pages of other sites are not served")),
+        Some(false) if !is_behind_proxy => Err(refused("web pages of other sites are not served")),
         _ => Ok(()),
     }
 }
@@ -129,7 +135,8 @@ mod tests {
         }
         let head = request.body(()).expect("a request").into_parts().0;
         let names = ["queue.example.com".to_owned()];
-        (admit(&head, &names).is_ok(), admit(&head, &names).and(admit_to_take(&head)).is_ok())
+        let is_own = |name: &str| names.iter().any(|it| it.eq_ignore_ascii_case(name));
+        (admit(&head, is_own).is_ok(), admit(&head, is_own).and(admit_to_take(&head)).is_ok())
     }
 
     #[test]

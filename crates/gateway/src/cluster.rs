@@ -41,6 +41,8 @@ pub struct Survey {
     pub resources: Vec<Resources>,
     /// The drivers of each of them; none for a host of an earlier version.
     pub drivers: Vec<Vec<DriverInUse>>,
+    /// Their counters.
+    pub counters: Vec<Vec<crate::resources::Counter>>,
 }
 
 /// A call of `ClusterService`.
@@ -117,5 +119,17 @@ impl Queues {
     pub(crate) fn check_leader(&self) -> Result<(), Refused> {
         let refusal = self.shard.cluster.as_ref().and_then(|cluster| cluster.refusal());
         refusal.map_or(Ok(()), |why| Err(why.into()))
+    }
+
+    /// Returns true for a name under which browsers are served. Followers pass their clients on.
+    pub(crate) fn is_own_name(&self, name: &str) -> bool {
+        let has_name = |address: &String| {
+            address.rsplit_once(':').is_some_and(|it| it.0.eq_ignore_ascii_case(name))
+        };
+        let has_member = |survey: Arc<Survey>| {
+            survey.status.members.iter().any(|it| has_name(&it.address) || has_name(&it.clients))
+        };
+        self.shard.config.names.iter().any(|known| known.eq_ignore_ascii_case(name))
+            || self.shard.cluster.as_ref().is_some_and(|cluster| has_member(cluster.survey()))
     }
 }

@@ -48,7 +48,6 @@ const GRPC: &[u8] = b"application/grpc";
 pub struct Shared {
     pub config: GatewayConfig,
     pub cluster: Option<Arc<dyn Cluster>>,
-    pub spans: Option<Arc<crate::SpanCounts>>,
     pub monitor: Monitor,
     pub front: Front,
     pub departure: Departure,
@@ -68,8 +67,7 @@ pub struct Server {
 
 impl Server {
     pub fn new(gateway: Gateway, executor: &Handle) -> Self {
-        let Gateway { config, cluster, spans, monitor, keys, front, departure, sqs_counts, .. } =
-            gateway;
+        let Gateway { config, cluster, monitor, keys, front, departure, .. } = gateway;
         let runtime = Runtime::new(executor);
         let mut http1 = http1::Builder::new();
         http1
@@ -91,12 +89,11 @@ impl Server {
             .max_pending_accept_reset_streams(RESETS_MAX)
             .max_local_error_reset_streams(RESETS_MAX);
         let (known, followed, incoming_bytes) = Default::default();
-        let sqs = sqs::State::new(keys, sqs_counts);
+        let sqs = sqs::State::new(keys, monitor.watched().sqs.clone());
         Self {
             shared: Rc::new(Shared {
                 config,
                 cluster,
-                spans,
                 monitor,
                 front,
                 departure,
@@ -215,7 +212,9 @@ async fn respond(mut queues: Queues, request: Request<Incoming>) -> Response<Bod
     let kind = head.headers.get(header::CONTENT_TYPE).map(|kind| kind.as_bytes());
     let kind = kind.and_then(|kind| kind.get(..GRPC.len()));
     let is_grpc = kind.is_some_and(|kind| kind.eq_ignore_ascii_case(GRPC));
-    if is_grpc && browsers::admit(&head, &queues.shard.config.names).is_ok() {
+    let agent = || head.headers.get(::http::header::USER_AGENT)?.to_str().ok();
+    queues.session.note_agent(|| agent().unwrap_or_default());
+    if is_grpc && browsers::admit(&head, |name| queues.is_own_name(name)).is_ok() {
         return grpc::serve(queues, head, body).await;
     }
     // hyper moves this future about: what is large in it is better moved once.

@@ -12,7 +12,9 @@ mod jobs;
 mod json;
 mod message;
 pub mod metrics;
+mod operating;
 mod options;
+mod overview;
 mod page;
 mod problem;
 mod route;
@@ -100,7 +102,7 @@ async fn answer(
     if head.headers.get_all(header::HOST).iter().count() > 1 {
         return Err(Problem::wrong("the request has more than one Host header"));
     }
-    browsers::admit(head, &queues.shard.config.names).map_err(to_browser)?;
+    browsers::admit(head, |name| queues.is_own_name(name)).map_err(to_browser)?;
     let route = Route::of(&head.method, head.uri.path())?;
     match route {
         Route::Page => return Ok(page::respond()),
@@ -125,7 +127,10 @@ async fn answer(
             response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(methods));
             return Ok(response);
         }
-        Route::Metrics => queues.admit_to_metrics(&head.headers)?,
+        Route::Metrics
+        | Route::Operate(operating::Action::Status | operating::Action::Overview) => {
+            queues.admit_to_metrics(&head.headers)?
+        }
         Route::Cluster(_) => queues.admit(&head.headers)?,
         _ => queues.check_leader().and_then(|()| queues.admit(&head.headers))?,
     }
@@ -139,6 +144,7 @@ async fn answer(
         _ if is_put => queues.shard.config.message_bytes_max.max(2 << 20),
         Route::Act(_, Action::Finish) => FINISH_BODY_BYTES_MAX,
         Route::Control(_, jobs::Action::Set) => SCHEDULE_BODY_BYTES_MAX,
+        Route::Operate(_) => operating::FILE_BYTES_MAX,
         _ => SMALL_BODY_BYTES_MAX,
     };
     let (body, _share) = body::read(queues, body, bytes_max).await?;
@@ -166,6 +172,10 @@ async fn answer(
         Route::Control(name, action) => {
             let query = head.uri.query().unwrap_or_default();
             Box::pin(jobs::respond(queues, (&name, action), query, &body)).await
+        }
+        Route::Operate(action) => {
+            let query = head.uri.query().unwrap_or_default();
+            Box::pin(operating::respond(queues, action, query, &body)).await
         }
         Route::Cluster(change) => Box::pin(cluster::respond(queues, change, &body)).await,
         Route::Act(name, action) => act(queues, (&name, action), head, &body).await,

@@ -13,6 +13,7 @@ mod budget;
 pub mod cluster;
 mod connection;
 mod delivery;
+pub mod findings;
 mod following;
 pub mod front;
 mod grpc;
@@ -25,7 +26,7 @@ mod response;
 mod sqs;
 mod transport;
 
-pub use self::http::metrics::spans::SpanCounts;
+pub use self::http::metrics::counters::SpanCounts;
 pub use self::sqs::{AccessKey, AccessKeys};
 pub use ringway_proto as proto;
 
@@ -59,12 +60,10 @@ pub struct GatewayConfig {
 pub struct Gateway {
     config: GatewayConfig,
     cluster: Option<Arc<dyn Cluster>>,
-    spans: Option<Arc<SpanCounts>>,
     monitor: Monitor,
     keys: AccessKeys,
     front: Front,
     departure: Departure,
-    sqs_counts: sqs::AllCounts,
     has_chosen_limits: bool,
 }
 
@@ -74,19 +73,18 @@ impl Gateway {
         Self {
             config,
             cluster: None,
-            spans: None,
             monitor: Monitor::default(),
             keys: AccessKeys::default(),
             front: Front::default(),
             departure: Departure::default(),
-            sqs_counts: sqs::AllCounts::default(),
             has_chosen_limits: false,
         }
     }
 
     /// Lets `/metrics` show the counters of an export of spans.
     pub fn with_spans(self, spans: Option<Arc<SpanCounts>>) -> Self {
-        Self { spans, ..self }
+        self.monitor.watched().spans = spans;
+        self
     }
 
     /// Returns the source of the metrics of the disk and the certificate. They are left out until
@@ -117,6 +115,7 @@ impl Gateway {
 
     /// Lets the gateway serve requests about a cluster.
     pub fn with_cluster(self, cluster: Arc<dyn Cluster>) -> Self {
+        self.monitor.watched().cluster = Some(Arc::downgrade(&cluster));
         Self { cluster: Some(cluster), ..self }
     }
 }
@@ -124,6 +123,11 @@ impl Gateway {
 impl ringway_shards::gateway::Gateway for Gateway {
     fn open(&self, executor: &Handle) -> Box<dyn Acceptor> {
         Box::new(connection::Server::new(self.clone(), executor))
+    }
+
+    fn findings(&self) -> Option<ringway_shards::gateway::Findings> {
+        let monitor = self.monitor.clone();
+        Some(Box::new(move || monitor.findings()))
     }
 
     fn lifts_limits(&self) -> bool {

@@ -18,6 +18,7 @@ mod finishing;
 mod jobs;
 mod long;
 mod names;
+mod operating;
 mod settings;
 mod settling;
 mod taking;

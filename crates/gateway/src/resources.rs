@@ -1,6 +1,10 @@
 //! What a host can run out of: room on its disk, and the time of its certificate. Also the
 //! driver that it allows.
 
+use crate::SpanCounts;
+use crate::cluster::Cluster;
+use crate::sqs::AllCounts;
+use ringway_jobs::attention::Entry;
 use ringway_shards::encryption::Certificates;
 use ringway_shards::machine::driver::{self, Choice};
 use rustls::pki_types::ServerName;
@@ -9,9 +13,9 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The pause between two measurements.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -55,7 +59,33 @@ impl DriverInUse {
 
 /// Measures the resources in a thread of its own, so that no reader waits for a stalled disk.
 #[derive(Clone, Debug, Default)]
-pub struct Monitor(Arc<Mutex<Resources>>);
+pub struct Monitor(Arc<Mutex<Watched>>);
+
+#[derive(Debug, Default)]
+pub(crate) struct Watched {
+    resources: Resources,
+    /// Weak, because the host of a cluster owns a monitor.
+    pub cluster: Option<Weak<dyn Cluster>>,
+    pub spans: Option<Arc<SpanCounts>>,
+    pub sqs: AllCounts,
+    /// The last findings, which remember their start.
+    entries: Vec<Entry>,
+}
+
+/// A counter that each host keeps for itself, and reports to the others.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Counter {
+    /// The name of its metric.
+    #[prost(string, tag = 1)]
+    pub name: String,
+    /// Its labels in the format of Prometheus, without braces.
+    #[prost(string, tag = 2)]
+    pub labels: String,
+    /// Its value.
+    #[prost(uint64, tag = 3)]
+    pub value: u64,
+}
 
 impl Monitor {
     /// Measures now, and then each second until the process ends.
@@ -76,8 +106,9 @@ impl Monitor {
             let (valid_from_s, valid_until_s) = known.as_ref().map_or((0, 0), |it| it.1);
             let disk = data.as_deref().and_then(size_and_free_bytes);
             let (disk_size_bytes, disk_free_bytes) = disk.unwrap_or_default();
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner) =
+            self.watched().resources =
                 Resources { disk_size_bytes, disk_free_bytes, valid_from_s, valid_until_s };
+            self.findings();
         };
         measure();
         let repeat = move || {
@@ -91,7 +122,36 @@ impl Monitor {
 
     /// Returns the last measurement.
     pub fn read(&self) -> Resources {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watched().resources
+    }
+
+    /// Returns the counters of this process that no shard has.
+    pub fn counters(&self) -> Vec<Counter> {
+        let (spans, sqs) = {
+            let watched = self.watched();
+            (watched.spans.clone(), watched.sqs.clone())
+        };
+        crate::http::metrics::counters::read(spans.as_deref(), &sqs)
+    }
+
+    /// Returns what needs attention beside the shards.
+    pub(crate) fn findings(&self) -> Vec<Entry> {
+        let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        let cluster = self.watched().cluster.as_ref().and_then(Weak::upgrade);
+        let mut entries =
+            crate::findings::of(self.read(), cluster.map(|it| it.survey()).as_deref(), now_ms);
+        let known = &mut self.watched().entries;
+        for entry in &mut entries {
+            let same =
+                known.iter().find(|it| (it.cause, &it.subject) == (entry.cause, &entry.subject));
+            entry.since_ms = same.map_or(now_ms, |same| same.since_ms);
+        }
+        known.clone_from(&entries);
+        entries
+    }
+
+    pub(crate) fn watched(&self) -> MutexGuard<'_, Watched> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -72,7 +72,6 @@ const KNOWN_MAX: usize = 4_096;
 pub struct State {
     keys: AccessKeys,
     counts: Arc<Counts>,
-    pub all_counts: AllCounts,
     /// Queues by name, each with the number of renames for which it is valid.
     known: RefCell<HashMap<String, (Rc<Queue>, u64)>>,
     /// The last id and the distance to the next one. Both begin at random.
@@ -83,7 +82,7 @@ impl State {
     pub fn new(keys: AccessKeys, all_counts: AllCounts) -> Self {
         let random = || u128::from_str_radix(&random_id(), 16).expect("it has 32 digits");
         let (counts, ids) = (all_counts.for_shard(), Cell::new((random(), random() | 1)));
-        Self { keys, counts, all_counts, known: RefCell::default(), ids }
+        Self { keys, counts, known: RefCell::default(), ids }
     }
 
     pub(crate) fn new_id(&self) -> Uuid {

@@ -1,6 +1,7 @@
 //! The definition of a queue, and the requests about it, its single jobs and its schedules. This
 //! code does no I/O and reads no clock.
 
+pub mod attention;
 #[cfg(feature = "engine")]
 mod compiled;
 pub mod definition;
@@ -12,6 +13,8 @@ pub mod queues;
 mod rate;
 #[cfg(feature = "engine")]
 mod recurrence;
+#[doc(hidden)]
+pub mod survey;
 pub mod usage;
 pub mod words;
 

@@ -72,6 +72,13 @@ operations! {
     Ask::History {} => "history", ANY, AGAIN, None;
     // This needs the permission to operate.
     Ask::Usage(_) => "usage", ANY, AGAIN, None;
+    Ask::Survey(_) => "survey", ANY, AGAIN, None;
+    Ask::Consumers(_) => "consumers", ANY, AGAIN, None;
+    // These need it too, and the second also that to administer all queues.
+    Ask::Connections(_) => "connections", ANY, AGAIN, None;
+    Ask::Close(_) => "close", ANY, AGAIN, Some("connection-close");
+    // This needs any permission but that to put.
+    Ask::DeadLetters(_) => "dead_letters", ANY, AGAIN, None;
     Ask::Jobs(_) => "jobs", ANY, AGAIN, None;
     Ask::Summary {} => "summary", ANY, AGAIN, None;
     Ask::Begin(_) => "begin", TAKE, AGAIN, None;
@@ -102,6 +109,7 @@ operations! {
     Flow::Show(_) => "show", TAKE, AGAIN, None;
     Flow::Wait(_) => "wait", TAKE, AGAIN, None;
     Flow::List(_) => "list", TAKE, AGAIN, None;
+    Flow::ListIn(..) => "list_in", TAKE, AGAIN, None;
     Flow::Signal(_) => "signal", PUT, AGAIN, None;
     Flow::Complete(_) => "complete", PUT, AGAIN, Some("workflow");
     Flow::Retry(_) => "retry", PUT, AGAIN, Some("workflow");

@@ -80,6 +80,16 @@ pub enum Ask {
     /// Shows what uses memory and disk. The first request goes to [`FIRST_PARTITION`].
     /// Reply: [`Usage`](crate::usage::Usage).
     Usage(crate::usage::Start),
+    /// Reads a page of the overview of all queues.
+    Survey(Box<crate::survey::Survey>),
+    /// Reads a page of the consumers of all queues, from this position.
+    Consumers(u32),
+    /// Reads a page of the connections of all shards, from this position.
+    Connections(u32),
+    /// Closes a connection of the partition's shard.
+    Close(crate::survey::Close),
+    /// Reads a page of the dead letters in this queue, without their payloads.
+    DeadLetters(crate::survey::Letters),
 }
 
 impl Ask {
@@ -219,6 +229,9 @@ pub struct FailedJob {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct JobList {
+    /// Only jobs of this task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
     /// Only those in this state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<State>,

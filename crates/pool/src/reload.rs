@@ -94,6 +94,11 @@ impl Code {
         }
     }
 
+    /// Returns true while it is loaded, unless the last attempt has failed.
+    pub fn is_on_its_way(&self) -> bool {
+        self.loading.is_some() && self.complaint.is_empty()
+    }
+
     /// Gives up the load that is under way, which ends its process.
     pub fn stop_loading(&self) {
         self.loading.iter().for_each(JoinHandle::abort);

@@ -11,6 +11,7 @@ impl Pool {
         let workers = self.workers.iter().map(|worker| {
             let (process, figures) = (worker.process.as_ref(), worker.figures);
             let state = match worker.state {
+                State::Pausing(_) if self.code.is_on_its_way() => "starting",
                 State::Pausing(_) => "pausing",
                 State::Starting => "starting",
                 State::Retiring => "retiring",

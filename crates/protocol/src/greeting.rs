@@ -24,7 +24,7 @@ pub fn stream_for(shard: Option<u16>) -> u32 {
 
 /// Returns the shard for which a greeting with this `stream` asks.
 pub fn wanted_shard(version: u16, stream: u32) -> Option<usize> {
-    (stream as usize).checked_sub(1).filter(|_| version >= ONE_PORT_VERSION)
+    ((stream & SHARD_BITS) as usize).checked_sub(1).filter(|_| version >= ONE_PORT_VERSION)
 }
 
 /// What a client says first.
@@ -85,6 +85,28 @@ impl<'a> Greet<'a> {
             Err(Rejection::new(Code::UnsupportedVersion, "this server speaks versions 1 to 6"))
         }
     }
+}
+
+/// The clients that name themselves in the stream of their greeting:
+///
+/// ```text
+///   31         30     28 27   24 23   16 15    10 9         0
+///  | optional | 1 to 3  | major | minor | patch  | shard + 1 |
+/// ```
+const CLIENTS: [&str; 3] = ["rust", "python", "go"];
+const SHARD_BITS: u32 = (1 << 10) - 1;
+
+/// Returns the bits of the stream that name this version of the Rust client.
+pub fn rust_client() -> u32 {
+    let parts = env!("CARGO_PKG_VERSION").split(['.', '-']).map(|it| it.parse().unwrap_or(0));
+    parts.zip([24, 16, 10]).fold(1 << 28, |bits, (part, shift): (u32, _)| bits | part << shift)
+}
+
+/// Returns the client and the version that the stream of a greeting names, or nothing.
+pub fn client_name(stream: u32) -> String {
+    let [major, minor, patch] = [stream >> 24 & 0xf, stream >> 16 & 0xff, stream >> 10 & 0x3f];
+    let name = CLIENTS.get((stream >> 28 & 7).wrapping_sub(1) as usize);
+    name.map(|name| format!("ringway-{name}/{major}.{minor}.{patch}")).unwrap_or_default()
 }
 
 /// Identifies the cluster of a server. The default is that of a single server.

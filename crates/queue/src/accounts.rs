@@ -6,6 +6,7 @@
 //! accounts, and a count does not depend on the size of a backlog.
 
 mod checks;
+mod gauges;
 mod report;
 mod tidying;
 
@@ -191,7 +192,9 @@ impl Store {
             let new = measure(queue, &self.workflows).sum();
             let old = std::mem::replace(&mut queue.account.own, new);
             counted += queue.groups.places() / 4;
+            let slot = queue.id.slot() as u32;
             self.catalog.counted.replace(old, new);
+            self.renew_gauges(slot, self.segments.changes.now);
         }
         counted
     }

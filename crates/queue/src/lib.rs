@@ -29,6 +29,7 @@ mod replay;
 mod state;
 mod store;
 pub mod stores;
+pub mod survey;
 pub mod trials;
 
 pub use self::clock::Now;

@@ -9,6 +9,7 @@ pub(crate) mod delayed;
 pub(crate) mod ending;
 pub(crate) mod features;
 pub(crate) mod free;
+pub(crate) mod gauges;
 pub(crate) mod groups;
 pub(crate) mod handlers;
 pub(crate) mod held;

@@ -26,7 +26,15 @@ impl FromStr for Moment {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        ringway_command::values::moment(text).map(Self)
+        let time = ringway_command::values::moment(text)?;
+        if ringway_command::values::moment_with_zone(text).is_err() {
+            let time = humantime::format_rfc3339_seconds(time);
+            ringway_command::remark!(
+                "ringway: the time is read in UTC, as {time}; \
+                for another zone, append one like +01:00"
+            );
+        }
+        Ok(Self(time))
     }
 }
 

@@ -114,8 +114,8 @@ pub fn switch(text: &str) -> Result<bool, String> {
     Err(refusal(text, "is neither yes nor no", "write true or false"))
 }
 
-/// Reads a time: `2026-12-24T08:00:00+01:00`, also with a space for the `T`. Without a zone it is
-/// in UTC.
+/// Reads a time: `2026-12-24T08:00:00+01:00`, also with a space for the `T` or without seconds.
+/// Without a zone it is in UTC.
 pub fn moment(text: &str) -> Result<SystemTime, String> {
     let example = "write one like 2026-11-21T10:00:00Z";
     read_moment(text).map(|(time, _)| time).ok_or_else(|| refusal(text, "is not a time", example))
@@ -133,8 +133,11 @@ fn read_moment(text: &str) -> Option<(SystemTime, bool)> {
     let (day, rest) = text.trim().split_at_checked(10)?;
     let rest = rest.trim_start_matches(['T', 't', ' ']);
     let (time, zone) = rest.split_at(rest.find(['+', '-', 'Z', 'z']).unwrap_or(rest.len()));
+    let hour = if time.find(':') == Some(1) { "0" } else { "" };
+    let time = format!("{hour}{}", time.trim_end());
     // `humantime` reads times in UTC.
-    let time = humantime::parse_rfc3339(&format!("{day}T{time}Z")).ok()?;
+    let seconds = if time.len() == "09:00".len() { ":00" } else { "" };
+    let time = humantime::parse_rfc3339(&format!("{day}T{time}{seconds}Z")).ok()?;
     if matches!(zone, "" | "Z" | "z") {
         return Some((time, !zone.is_empty()));
     }
@@ -186,6 +189,11 @@ fn refusal(text: &str, fault: &str, remedy: &str) -> String {
         Some(character) => format!("'{text}' {fault}, and has {character}: {remedy}"),
         None => format!("'{text}' {fault}: {remedy}"),
     }
+}
+
+/// `1 queue`, `2 queues`.
+pub fn several(count: u64, what: &str) -> String {
+    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -22,6 +22,9 @@ pub enum Ask {
     Wait(Wait),
     /// Lists instances in the order of their ids. Reply: [`Page`].
     List(List),
+    /// Lists the instances in this state. The reply is a [`Page`], and the id after which the list
+    /// continues: a page can be empty although more follow.
+    ListIn(String, List),
     /// Gives a step that waits for a signal its result. Reply: [`Done`].
     Signal(Step),
     /// Gives any step that is not done its result. Reply: [`Done`].

@@ -79,6 +79,12 @@ impl SessionOwner {
         });
     }
 
+    /// Returns the user that has last logged in, and the name of the client's program.
+    pub(crate) fn last_visitor(&self) -> (Option<UserId>, String) {
+        let agent = self.0.agent.get().map(ToString::to_string).unwrap_or_default();
+        (self.0.logins.borrow().last().map(|login| login.user), agent)
+    }
+
     /// Returns the request of the gateway to which a request to the shard belongs.
     pub(crate) fn visit_of(&self, number: u32) -> Option<Rc<Visit>> {
         self.0.requests.borrow().visit_of(number)

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
+use ringway_jobs::attention::{Cause, Entry};
 use ringway_protocol::{BlobId, LeaseId, Permission, QueueId, Rejection, Request, copy};
 
 use super::Shared;
@@ -67,6 +68,7 @@ pub(super) struct State {
     pub last_delivery: Cell<Option<(QueueId, LeaseId)>>,
     /// The number of receives of SQS so far.
     receives: Cell<u16>,
+    pub agent: std::cell::OnceCell<Box<str>>,
 }
 
 /// The rest of a receive buffer.
@@ -150,6 +152,7 @@ impl Session {
         let user = if shared.gate.is_open() { UserId::CLIENT } else { UserId::UNKNOWN };
         let (logins, called, bytes, lent, requests, last_delivery, receives) = Default::default();
         let state = State {
+            agent: Default::default(),
             peer,
             shared,
             turned_away,
@@ -261,6 +264,11 @@ impl Session {
         self.state.shared.gate.shows(self.user, name)
     }
 
+    /// Returns true if the user has the permission to watch this queue.
+    pub fn watches(&self, name: &str) -> bool {
+        self.state.shared.gate.watches(self.user, name)
+    }
+
     /// Returns true if the user has a permission for the queue of this name. Ask this before a
     /// request that a response can do without, since the audit log would show its refusal.
     pub fn may(&self, permission: Permission, name: &str) -> bool {
@@ -299,6 +307,11 @@ impl Session {
         self.state.shared.shard
     }
 
+    /// Notes how the client of the first request calls itself, for the list of connections.
+    pub fn note_agent<'a>(&self, agent: impl FnOnce() -> &'a str) {
+        self.state.agent.get_or_init(|| agent().chars().take(100).collect());
+    }
+
     /// Returns the statistics of all shards.
     pub fn stats(&self) -> &[ShardStats] {
         &self.state.shared.stats
@@ -322,6 +335,11 @@ impl Session {
     /// Returns true if puts to stored queues are refused because the disk is full.
     pub fn is_disk_full(&self) -> bool {
         self.state.shared.is_disk_full.get()
+    }
+
+    /// Returns the entry of a full disk. It needs no request, which might wait for that disk.
+    pub fn disk_finding(&self) -> Option<Entry> {
+        self.is_disk_full().then(|| crate::vitals::entry(Cause::DiskFull, ""))
     }
 
     /// Returns true while puts are refused because files of the data directory were deleted.

@@ -157,6 +157,8 @@ pub struct Connection<S> {
     /// The user and the interface of its requests. In a session, each request has its own user: see
     /// [`Connection::identity_of`].
     pub identity: Identity,
+    /// The version of the protocol, and the stream of the greeting, which names the client.
+    pub(crate) greeted: (u16, u32),
     /// The permission that its last request about a queue has used.
     pub granted: Option<Grant>,
     /// Counts the connection for its user.
@@ -217,6 +219,7 @@ impl<S> Connection<S> {
             sleeping: 0,
             pushes_held: false,
             identity: Identity { user: UserId::UNKNOWN, interface: Interface::Native },
+            greeted: (0, 0),
             granted: None,
             seat: None,
             address: None,

@@ -13,6 +13,7 @@ mod prepare;
 mod receives;
 mod series;
 mod settings;
+pub(crate) mod survey;
 mod usage;
 mod waitlists;
 mod workflows;
@@ -84,6 +85,7 @@ pub struct Performer {
     pub spreads: Spreads,
     /// The figures of the queues in the last hour.
     pub history: History,
+    pub(crate) oversight: survey::Oversight,
     /// Checks the permissions of users.
     pub gate: Rc<Gate>,
     /// Records how long traced messages take, if the program collects spans.
@@ -204,6 +206,7 @@ impl Performer {
             bindings: Bindings::default(),
             spreads: Spreads::new(partitions),
             history: History::new(),
+            oversight: survey::Oversight::default(),
             gate: Rc::default(),
             traces: None,
             stats,

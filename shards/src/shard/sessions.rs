@@ -109,6 +109,7 @@ impl<W: World> Shard<W> {
     /// Lets this gateway serve all further connections that do not speak the native protocol.
     pub fn open_gateway(&mut self, gateway: &dyn Gateway) {
         self.performer.lifts_limits = gateway.lifts_limits();
+        self.performer.oversight.findings = gateway.findings();
         self.sessions.open(gateway);
     }
 

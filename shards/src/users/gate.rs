@@ -42,6 +42,10 @@ const NOT_CHANGE_CLUSTER: Rejection = Rejection::new(
     Code::Forbidden,
     "changing the cluster needs the permission 'operate', and 'administer' for all queues",
 );
+const NOT_ALL: Rejection = Rejection::new(
+    Code::Forbidden,
+    "this needs the permission 'operate', and 'administer' for all queues",
+);
 const NOT_OPERATE: Rejection =
     Rejection::new(Code::Forbidden, "the user lacks the permission 'operate'");
 /// Names that a shard remembers; beyond that it begins anew.
@@ -251,6 +255,23 @@ impl Gate {
         }
     }
 
+    /// Returns true if a user has the permission to watch this queue.
+    pub(crate) fn watches(&self, user: UserId, name: &str) -> bool {
+        self.table.borrow().get(user).is_some_and(|account| account.watches(name))
+    }
+
+    /// Returns true if a user may see the jobs of all users in this queue, if only to watch.
+    pub fn shows_jobs(&self, user: UserId, name: &str) -> bool {
+        let may = |permission| self.may(user, permission, name);
+        may(Permission::Take) || may(Permission::Administer) || self.watches(user, name)
+    }
+
+    /// Refuses a user who may not both operate the server and administer all queues.
+    pub(crate) fn check_all(&self, user: UserId) -> Result<(), Rejection> {
+        let may = |permission| self.may(user, permission, "");
+        (may(Permission::Operate) && may(Permission::Administer)).then_some(()).ok_or(NOT_ALL)
+    }
+
     /// Refuses a user who lacks the permission for the queue of this name. `None` stands for any
     /// permission.
     pub fn check(
@@ -317,8 +338,7 @@ impl Gate {
     ) -> Result<(), Rejection> {
         let may_see = self.check(user, Some(Permission::Operate), "");
         let Some(change) = change else { return may_see };
-        let is_allowed = may_see.is_ok() && self.may(user, Permission::Administer, "");
-        let refusal = (!is_allowed).then_some(NOT_CHANGE_CLUSTER);
+        let refusal = self.check_all(user).err().map(|_| NOT_CHANGE_CLUSTER);
         self.record(Happened::Cluster(change, refusal), user, address);
         refusal.map_or(Ok(()), Err)
     }
@@ -392,7 +412,7 @@ pub(crate) fn audited(kind: Kind, frame: Frame<'_>) -> Option<Happened> {
 
 /// Returns the refusal of a reply. Events have fixed sentences, so others become the code's remedy.
 pub(super) fn refusal_with(code: Code, sentence: &[u8]) -> Rejection {
-    let known = [NO_PERMISSION, NOT_PUT, NOT_TAKE, NOT_ADMINISTER, NOT_OPERATE];
+    let known = [NO_PERMISSION, NOT_PUT, NOT_TAKE, NOT_ADMINISTER, NOT_OPERATE, NOT_ALL];
     let found = known.into_iter().find(|why| sentence.ends_with(why.sentence.as_bytes()));
     found.unwrap_or(Rejection::new(code, code.remedy()))
 }

@@ -71,7 +71,12 @@ impl Permissions {
             Permission::Administer => &self.administer,
             Permission::Operate => return self.operate,
         };
-        scopes.iter().any(|scope| scope.includes(name))
+        scopes.iter().any(|scope| !scope.is_watch_only() && scope.includes(name))
+    }
+
+    /// Returns true if one of `take` is [only for watching](Scope::watch_only) this queue.
+    pub fn watch(&self, name: &str) -> bool {
+        self.take.iter().any(|scope| scope.is_watch_only() && scope.includes(name))
     }
 
     /// Returns true if the user may do anything with the queue of this name. Other queues are

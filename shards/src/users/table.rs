@@ -87,6 +87,10 @@ impl Account {
         self.allows(Permission::Take, name) || self.allows(Permission::Administer, name)
     }
 
+    pub fn watches(&self, name: &str) -> bool {
+        !name.starts_with(REPLIES_PREFIX) && self.permissions.watch(name)
+    }
+
     /// Returns true if this user has not changed, apart from its limits.
     fn is(&self, user: &User) -> bool {
         self.token == user.token && self.permissions == user.permissions

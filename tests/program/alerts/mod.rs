@@ -8,6 +8,7 @@ mod recording;
 mod servers;
 
 pub use recording::{Recording, Scrape};
+pub use servers::serve_on_disk_of;
 
 const CASES: [&str; 7] = [
     include_str!("mod.rs"),

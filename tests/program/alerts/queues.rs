@@ -17,7 +17,7 @@ fn run(server: &Server, commands: &[&str]) {
 
 #[ignore = "needs promtool"]
 #[test]
-fn messages_that_wait_for_good_reasons_raise_nothing() {
+fn messages_that_wait_raise_an_alert_unless_they_have_a_good_reason() {
     let server = Server::start(&["--shards=2", "--spin=0s", "--queue-lease=1h"]);
     let client = server.client();
     for name in ["paused", "later", "long", "shared", "steps", "ringway-replies/x"] {
@@ -40,21 +40,16 @@ fn messages_that_wait_for_good_reasons_raise_nothing() {
     let before = Scrape::of(&[&server.address]);
     let small = client.open("small").expect("it exists");
     client.put(small, &[vec![0; 2 << 20]]).expect_err("it is too large");
-    let after = Scrape::of(&[&server.address]);
-    assert_eq!(after.sum("queue_leased"), 2.0);
-    Recording::repeating(&before, &after).fires(&[]);
-}
+    Recording::repeating(&before, &Scrape::of(&[&server.address])).fires(&[]);
 
-#[ignore = "needs promtool"]
-#[test]
-fn a_queue_and_a_group_without_consumers() {
-    let server = Server::start(&["--shards=1", "--spin=0s"]);
-    run(&server, &["declare alone", "put alone a", "declare shared", "group create shared audit"]);
-    run(&server, &["declare calls --ttl 10ms"]);
-    let before = Scrape::of(&[&server.address]);
-    run(&server, &["put shared a", "take shared --ack", "put calls a"]);
-    let after = Scrape::when(&[&server.address], |it| it.sum("queue_expired_total") > 0.0);
-    Recording::repeating(&before, &after).fires(&["RingwayQueueStuck"; 3]);
+    run(&server, &["declare alone", "put alone a", "declare forked", "group create forked audit"]);
+    run(&server, &["put forked a", "take forked --ack", "declare calls --ttl 10ms"]);
+    std::thread::sleep(Duration::from_secs(59));
+    Scrape::when(&[&server.address], |it| it.entries("stuck") >= 2);
+    run(&server, &["put calls a"]);
+    let after = Scrape::when(&[&server.address], |it| it.entries("messages_expire") > 0);
+    assert_eq!(after.sum("queue_leased"), 2.0);
+    Recording::of(&after).fires(&["RingwayQueueStuck"; 3]);
 }
 
 #[ignore = "needs promtool"]
@@ -67,7 +62,7 @@ fn a_full_queue_with_a_slow_consumer() {
     let _job = client.take(jobs, &Default::default()).expect("taken");
     let url = format!("http://{}/v1/queues/jobs/messages", server.address);
     assert_eq!(curl(&["-d", "b", &url]), None, "it is full");
-    let after = Scrape::when(&[&server.address], |it| it.sum("queue_expired_leases_total") > 0.0);
+    let after = Scrape::when(&[&server.address], |it| it.entries("leases_expire") > 0);
     Recording::repeating(&before, &after).fires(&["RingwayConsumersTooSlow", "RingwayQueueFull"]);
 }
 
@@ -81,7 +76,7 @@ fn a_step_that_fails_for_good_in_a_new_queue() {
     flow.define("[work]\nqueue = 'jobs'\n").expect("defined");
     flow.start("1", b"").expect("started");
     reject(&client, "jobs", "no such card", "");
-    let after = Scrape::when(&[&server.address], |it| it.sum("workflow_stuck") > 0.0);
+    let after = Scrape::when(&[&server.address], |it| it.entries("workflow_stuck") > 0);
     let recording = Recording::of(&before).then_for_long(&after);
     recording.fires(&["RingwayDeadLetters", "RingwayWorkflowStuck"]);
 }
@@ -95,6 +90,6 @@ fn a_schedule_whose_previous_job_does_not_end() {
     let rule =
         ScheduleRule { name: "tape".into(), cron: "* * * * * *".into(), ..Default::default() };
     client.queue("backups").set_schedule(&rule).expect("set");
-    let after = Scrape::when(&[&server.address], |it| it.sum("schedules_failing") > 0.0);
+    let after = Scrape::when(&[&server.address], |it| it.entries("schedule_refused") > 0);
     Recording::of(&before).then_for_long(&after).fires(&["RingwayScheduleLeavesOutRuns"]);
 }

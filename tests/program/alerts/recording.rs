@@ -11,11 +11,11 @@ use crate::waiting::succeeds;
 
 pub const RULES: &str = include_str!("../../../deploy/alerts.yml");
 /// Longer than anything here takes on a slow and busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(150);
 /// Minutes for which a state lasts: more than any rule needs.
 const MINUTES: usize = 25;
-/// These depend on the host of the tests, so they only count in the cases that provoke them.
-const OF_THIS_HOST: [&str; 2] = ["ringway_cpu_taken_seconds_total", "ringway_disk_free_bytes"];
+/// These causes depend on the host of the tests, so they only count in cases that provoke them.
+const OF_THIS_HOST: [&str; 4] = ["cpu_taken", "disk_low", "hot_shard", "shards_busy"];
 
 /// Returns the body of a response, unless there is none or its status is an error.
 pub fn curl(arguments: &[&str]) -> Option<String> {
@@ -73,6 +73,21 @@ impl Scrape {
         Self(samples.collect())
     }
 
+    /// Returns the same samples without the entries of a cause.
+    pub fn without(mut self, cause: &str) -> Self {
+        self.0.retain(|it, _| !it.starts_with("ringway_attention{") || !it.contains(cause));
+        self.with(["ringway_attention_subjects", cause], 0.0)
+    }
+
+    /// Returns the number of entries with a cause, over all targets.
+    pub fn entries(&self, cause: &str) -> usize {
+        let label = format!("cause=\"{cause}\"");
+        self.0
+            .keys()
+            .filter(|it| it.starts_with("ringway_attention{") && it.contains(&label))
+            .count()
+    }
+
     /// Returns the sum of a metric over all targets and labels; it has no `ringway_` in front.
     pub fn sum(&self, metric: &str) -> f64 {
         let start = format!("ringway_{metric}{{");
@@ -95,17 +110,12 @@ impl Recording {
 
     /// What has happened between two scrapes happens again in each minute.
     pub fn repeating(before: &Scrape, after: &Scrape) -> Self {
-        Self::scaled(before, after, 1.0)
-    }
-
-    /// The same, but so many times in each minute.
-    pub fn scaled(before: &Scrape, after: &Scrape, times: f64) -> Self {
         let at = |minute: usize| {
             let mut scrape = after.clone();
             for (series, value) in &mut scrape.0 {
                 let grown = *value - before.0.get(series).unwrap_or(&0.0);
                 if series.contains("_total{") {
-                    *value += grown.max(0.0) * times * minute as f64;
+                    *value += grown.max(0.0) * minute as f64;
                 } else if series.starts_with("ringway_uptime_seconds{") {
                     *value += 60.0 * minute as f64;
                 }
@@ -126,7 +136,7 @@ impl Recording {
         self.then(&Self::of(scrape).minutes)
     }
 
-    /// Keeps a metric that depends on the host.
+    /// Keeps a cause that depends on the host.
     pub fn with(self, provoked: &'static str) -> Self {
         Self { provoked, ..self }
     }
@@ -150,13 +160,14 @@ impl Recording {
         let cases = queries.iter().map(
             |(query, samples)| json!({"expr": query, "eval_time": last, "exp_samples": samples}),
         );
-        let is_read = |name: &str| {
-            let is_left_out = OF_THIS_HOST.contains(&name) && name != self.provoked;
-            !is_left_out && (RULES.contains(name) || queries.iter().any(|it| it.0.contains(name)))
-        };
+        let is_read =
+            |name: &str| RULES.contains(name) || queries.iter().any(|it| it.0.contains(name));
         let mut series: Vec<_> = self.minutes.iter().flat_map(|scrape| scrape.0.keys()).collect();
         series.sort();
         series.dedup();
+        for cause in OF_THIS_HOST.into_iter().filter(|cause| *cause != self.provoked) {
+            series.retain(|series| !series.contains(&format!("cause=\"{cause}\"")));
+        }
         series.retain(|series| series.split('{').next().is_some_and(is_read));
         let series = series.into_iter().map(|series| {
             let value = |it: &Scrape| it.0.get(series).map_or("stale".to_owned(), f64::to_string);

@@ -47,8 +47,10 @@ fn too_many_connections() {
     let flags = ["--shards=1", "--spin=0s", "--connections-max=2", "--greeting-timeout=5m"];
     let server = Server::start(&flags);
     let _occupied = [(); 2].map(|()| TcpStream::connect(&server.address).expect("it listens"));
-    let scrape = || Scrape::when(&[&server.address], |it| it.sum("scrape_complete") == 1.0);
-    Recording::repeating(&scrape(), &scrape()).fires(&["RingwayTooManyConnections"]);
+    let refusing = Scrape::when(&[&server.address], |it| {
+        it.entries("connections_refused") > 0 && it.sum("scrape_complete") == 1.0
+    });
+    Recording::of(&refusing).fires(&["RingwayTooManyConnections"]);
 }
 
 #[ignore = "needs promtool"]
@@ -62,7 +64,12 @@ fn a_quota_that_is_used_up() {
     server.queue(&["put", "jobs", "b"]).one_line(1);
     let after = scrape();
     Recording::of(&before).then_for_long(&after).fires(&[]);
-    Recording::repeating(&before, &after).fires(&["RingwayQuotaExceeded"]);
+    let lasting = Scrape::when(&[&server.address], |it| {
+        server.queue(&["put", "jobs", "b"]).one_line(1);
+        std::thread::sleep(Duration::from_millis(500));
+        it.entries("quota_exceeded") > 0
+    });
+    Recording::of(&lasting).fires(&["RingwayQuotaExceeded"]);
 }
 
 #[ignore = "needs promtool"]
@@ -76,28 +83,25 @@ fn too_little_memory() {
         (0..500).try_for_each(|_| client.put(jobs, &vec![vec![7; 60_000]; 12]).map(drop))
     });
     assert_eq!(refused.expect_err("memory is short").code(), Some(Code::Overloaded));
-    let after = Scrape::when(&[&server.address], |it| it.sum("requests_shed_total") > 0.0);
+    let after = Scrape::when(&[&server.address], |it| it.entries("memory_short") > 0);
     Recording::repeating(&before, &after).fires(&["RingwayShortOfMemory"]);
 }
 
 #[ignore = "needs promtool"]
 #[test]
 fn another_process_on_the_cpu_of_a_shard() {
-    const TAKEN: &str = "ringway_cpu_taken_seconds_total";
     let cpus = ringway_shards::machine::affinity::allowed_cpus().expect("there is /proc");
     let cpu = cpus[0].to_string();
     let mut nice = without_settings(Command::new("nice"));
     nice.args(["-n", "5", PROGRAM]);
     let server = Server::start_as(nice, &["--cpus", &cpu, "--spin=0s"]);
     let (client, mut before) = (server.client(), Scrape::of(&[&server.address]));
-    Recording::repeating(&before, &Scrape::of(&[&server.address])).with(TAKEN).fires(&[]);
     let queue = client.declare("jobs", None).expect("made");
-    let (mut seconds, mut last) = (0.0, Scrape::of(&[&server.address]));
+    let mut last = Scrape::of(&[&server.address]);
     let after = Scrape::when(&[&server.address], |now| {
         before = std::mem::replace(&mut last, now.clone());
         let grown = |metric| now.sum(metric) - before.sum(metric);
-        seconds = grown("uptime_seconds");
-        if grown("cpu_taken_seconds_total") > 0.12 * seconds {
+        if grown("cpu_taken_seconds_total") > 0.12 * grown("uptime_seconds") {
             return true;
         }
         let hog = ["-c", &cpu, "timeout", "0.7", "sh", "-c", "while :; do :; done"];
@@ -108,7 +112,11 @@ fn another_process_on_the_cpu_of_a_shard() {
         }
         false
     });
-    Recording::scaled(&before, &after, 60.0 / seconds).with(TAKEN).fires(&["RingwayCpuTaken"]);
+    // The tests of `vitals` cover how long these have to last.
+    for (cause, alert) in [("cpu_taken", "RingwayCpuTaken"), ("hot_shard", "RingwayShardSaturated")]
+    {
+        Recording::of(&after.with(["attention_subjects", cause], 1.0)).with(cause).fires(&[alert]);
+    }
 }
 
 #[ignore = "needs promtool"]
@@ -132,31 +140,34 @@ fn a_certificate_that_is_not_renewed() {
     Recording::of(&scrape(85 * 24, 5 * 24)).fires(&["RingwayCertificateExpires"]);
 }
 
+/// Starts a server in namespaces where the folder `disk` is a file system of this size.
+pub fn serve_on_disk_of(size: &str, disk: &str) -> Server {
+    let line = format!("mount -t tmpfs -o size={size} tmpfs {disk} && exec \"$0\" \"$@\"");
+    let mut command = without_settings(Command::new("unshare"));
+    command.args(["--map-root-user", "--mount", "sh", "-c", &line, PROGRAM]);
+    Server::start_as(command, &["--shards=1", "--spin=0s", "--data", &format!("{disk}/data")])
+}
+
 #[ignore = "needs promtool and namespaces"]
 #[test]
 fn a_disk_that_fills_up_until_nothing_is_answered() {
-    const FREE: &str = "ringway_disk_free_bytes";
+    const FREE: &str = "disk_low";
     let folder = tempfile::tempdir().expect("a temporary folder");
     let disk = folder.path().display().to_string();
-    let on_disk_of = |size: &str| {
-        let line = format!("mount -t tmpfs -o size={size} tmpfs {disk} && exec \"$0\" \"$@\"");
-        let mut command = without_settings(Command::new("unshare"));
-        command.args(["--map-root-user", "--mount", "sh", "-c", &line, PROGRAM]);
-        Server::start_as(command, &["--shards=1", "--spin=0s", "--data", &format!("{disk}/data")])
-    };
+    let on_disk_of = |size| serve_on_disk_of(size, &disk);
     let server = on_disk_of("194m");
     let free = |it: &Scrape| it.sum("disk_free_bytes") / f64::from(1 << 20);
     let roomy = Scrape::when(&[&server.address], |it| free(it) > 190.0);
     Recording::of(&roomy).with(FREE).fires(&[]);
     let other = format!("/proc/{}/root{disk}/other", server.pid());
     fs::write(other, vec![0; 184 << 20]).expect("there is room");
-    let tight = Scrape::when(&[&server.address], |it| free(it) < 11.0);
+    let tight = Scrape::when(&[&server.address], |it| it.entries(FREE) > 0);
     Recording::of(&tight).with(FREE).fires(&["RingwayDiskAlmostFull"]);
 
     let server = on_disk_of("5m");
     let other = format!("/proc/{}/root{disk}/other", server.pid());
     fs::write(other, vec![0; 5 << 20]).expect_err("it takes all room");
-    let full = Scrape::when(&[&server.address], |it| it.sum("disk_full") == 1.0);
+    let full = Scrape::when(&[&server.address], |it| it.entries("disk_full") > 0);
     Recording::of(&full).with(FREE).fires(&["RingwayDiskFull"]);
 
     let server = on_disk_of("24m");
@@ -195,7 +206,7 @@ fn a_disk_that_changes_a_payload() {
         assert!(taken.messages().all(|message| message.record.payload == batch[0]));
     }
     client.delete(queue).expect("deleted");
-    let damaged = Scrape::when(&[&server.address], |it| it.sum("disk_damaged") == 1.0);
+    let damaged = Scrape::when(&[&server.address], |it| it.entries("disk_damaged") > 0);
     Recording::of(&damaged).fires(&["RingwayDiskDamaged"]);
 }
 

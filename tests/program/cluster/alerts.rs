@@ -14,8 +14,8 @@ impl Cluster {
             |it: &Scrape| sums.iter().all(|(name, sum)| it.sum(name) == f64::from(*sum));
         // On a busy machine, a host can be sick for the moment that a recording repeats.
         Scrape::when(&addresses.each_ref().map(String::as_str), is_reached)
-            .with(["ringway_member_sick", ""], 0.0)
-            .with(["ringway_link_broken", ""], 0.0)
+            .without("host_sick")
+            .without("link_broken")
     }
 
     fn scrape_healthy(&self) -> Scrape {
@@ -29,6 +29,9 @@ fn a_cluster_is_counted_once_also_if_it_is_balanced() {
     let cluster = Cluster::of(3, &[]);
     let client = cluster.client();
     let jobs = client.declare("jobs", None).expect("made");
+    client.put(jobs, &["a"]).expect("put");
+    crate::outcomes::reject(&client, "jobs", "no card", "");
+    cluster.server(0).queue(&["pause", "jobs", "takes"]).well();
     let query = |metric| {
         let query = queries_of_the_dashboard().into_iter().find(|it| it.contains(metric));
         let query = query.expect("the dashboard shows it").replace("$__rate_interval", "5m");
@@ -54,11 +57,11 @@ fn a_cluster_is_counted_once_also_if_it_is_balanced() {
         let is = |value: u32| json!([{"labels": "{}", "value": value}]);
         recording.answers(&[
             (format!("round({}, 0.5)", query("ringway_messages_put_total")), is(1)),
-            (format!("count({})", query("ringway_queue_ready")), is(1)),
+            (format!("count({})", query("ringway_queue_ready")), is(2)),
             (format!("count({})", query("ringway_member_reachable")), is(1)),
             ("count(ringway_disk_size_bytes unless on (instance) ringway:repeats)".into(), is(3)),
         ]);
-        recording.fires(&["RingwayQueueStuck"]);
+        recording.fires(&["RingwayDeadLetters"]);
     }
 }
 
@@ -76,11 +79,13 @@ fn a_restart_raises_nothing_but_lost_hosts_do() {
     Recording::of(&one_down).fires(&["RingwayDown", "RingwayMemberFailed"]);
     let behind = back.with(["ringway_member_lag", &format!("{}:7310", cluster.ip(2))], 50_000.0);
     Recording::of(&behind).fires(&["RingwayMemberBehind"]);
-    let sick = back.with(["ringway_member_sick", &format!("{}:7310", cluster.ip(2))], 1.0);
-    Recording::of(&sick).fires(&["RingwayMemberSick"]);
-    let link = format!("from=\"{}:7310\",to=\"{}:7310\"", cluster.ip(1), cluster.ip(2));
-    Recording::of(&back.with(["ringway_link_broken", &link], 1.0)).fires(&["RingwayLinkBroken"]);
-    Recording::of(&back.with(["ringway_absent_groups", ""], 1.0)).fires(&["RingwayGroupAbsent"]);
+    for (cause, alert) in [
+        ("host_sick", "RingwayMemberSick"),
+        ("link_broken", "RingwayLinkBroken"),
+        ("group_absent", "RingwayGroupAbsent"),
+    ] {
+        Recording::of(&back.with(["ringway_attention_subjects", cause], 1.0)).fires(&[alert]);
+    }
 
     cluster.erase(2);
     cluster.start(2);

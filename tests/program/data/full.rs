@@ -38,7 +38,7 @@ fn a_full_disk_refuses_puts_and_serves_consumers() {
         |error: &Error| matches!(error, Error::Refused { code: Code::ResourceExhausted, .. });
     assert!(is_full(&refused), "{refused:?}");
     let top = || run(&["top", "--address", &server.address, "--once", "--every", "100ms"]).well();
-    assert!(top().starts_with("The disk is full: puts are refused.\n"));
+    assert!(top().starts_with("The disk is full: puts are refused."));
     let some = TakeOptions { messages_max: 4, ..TakeOptions::default() };
     for _ in 0..10 {
         let taken = client.take(queue, &some).expect("takes are served");
@@ -49,5 +49,5 @@ fn a_full_disk_refuses_puts_and_serves_consumers() {
     succeeds("there is room again", PATIENCE, || {
         client.put(queue, &["small"]).inspect_err(|error| assert!(is_full(error), "{error:?}"))
     });
-    assert!(top().starts_with("Queues\n"));
+    assert!(!top().contains("The disk is full"));
 }

@@ -82,7 +82,7 @@ pub fn ask(server: &Server, request: &str, body: &Value) -> Value {
     ask_as(server, "", request, body)
 }
 
-fn ask_as(server: &Server, token: &str, request: &str, body: &Value) -> Value {
+pub fn ask_as(server: &Server, token: &str, request: &str, body: &Value) -> Value {
     let (request, body) = (request.replacen(' ', " /v1/", 1), body.to_string());
     let head = format!("authorization: Bearer {token}\r\ncontent-type: application/json");
     let request = format!("{request} HTTP/1.0\r\n{head}\r\ncontent-length: {}\r\n\r\n", body.len());

@@ -13,26 +13,23 @@ fn started(code: &str) -> (Server, Pool) {
 
 #[ignore = "needs promtool"]
 #[test]
-fn an_idle_pool_and_a_long_job_raise_nothing_but_a_hanging_or_killed_pool_does() {
+fn an_idle_pool_and_a_long_job_raise_nothing_but_a_killed_pool_does() {
     let (server, pool) = started(GATED);
     let when = |metric, value| Scrape::when(&[&server.address], |it| it.sum(metric) == value);
     let idle = when("pool_workers_running", 1.0);
     server.queue(&["put", "jobs", "wait 1", "wait 2", "wait 3"]).well();
     let busy = when("pool_workers_busy", 1.0);
     Recording::of(&idle).then_for_long(&busy).fires(&[]);
-    let is_behind = |it: &Scrape| it.sum("pool_workers_busy") * it.sum("queue_ready") == 2.0;
-    let behind = Scrape::when(&[&server.address], is_behind);
-    let hanging = Recording::of(&behind).then_for_long(&behind).then_for_long(&behind);
-    hanging.fires(&["RingwayJobsHang"]);
     drop(pool);
-    Recording::of(&when("queue_ready", 3.0)).fires(&["RingwayQueueStuck"]);
+    Recording::of(&Scrape::when(&[&server.address], |it| it.entries("stuck") > 0))
+        .fires(&["RingwayQueueStuck"]);
 }
 
 #[ignore = "needs promtool"]
 #[test]
 fn workers_that_cannot_start() {
     let (server, _pool) = started("import no_such_module");
-    let broken = Scrape::when(&[&server.address], |it| it.sum("pool_workers") == 1.0);
+    let broken = Scrape::when(&[&server.address], |it| it.entries("workers_fail") > 0);
     Recording::of(&broken).fires(&["RingwayWorkersCannotStart"]);
 }
 
@@ -42,8 +39,9 @@ fn workers_that_crash_in_each_job() {
     let (server, _pool) = started("import os\ndef handle(job):\n    os._exit(3)");
     let runs = |it: &Scrape| it.sum("pool_workers_running") == 1.0;
     let before = Scrape::when(&[&server.address], runs);
-    server.queue(&["put", "jobs", "a"]).well();
-    let has_crashed = |it: &Scrape| runs(it) && it.sum("pool_restarts_total") > 0.0;
-    let after = Scrape::when(&[&server.address], has_crashed);
+    server.queue(&["put", "jobs", "a", "b", "c"]).well();
+    let has_crashed =
+        |it: &Scrape| it.entries("jobs_fail") > 0 && it.sum("pool_restarts_total") > 0.0;
+    let after = Scrape::when(&[&server.address], has_crashed).without("workers_fail");
     Recording::repeating(&before, &after).fires(&["RingwayJobsFail", "RingwayWorkersCrash"]);
 }

@@ -83,7 +83,7 @@ impl Pool {
     }
 
     /// Replaces the user's code. Python compares whole seconds, so its old bytecode has to go.
-    fn write(&self, code: &str) {
+    pub fn write(&self, code: &str) {
         let _ = fs::remove_dir_all(self.path().join("__pycache__"));
         fs::write(self.path().join("tasks.py"), code).expect("the test's own folder");
     }

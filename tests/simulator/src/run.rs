@@ -18,6 +18,7 @@ use ringway_checker::chance::Chance;
 use ringway_checker::clients::ClientSide;
 use ringway_checker::clients::fifo::Fifo;
 use ringway_checker::clients::jobs::Jobs;
+use ringway_checker::clients::operator::Operator;
 use ringway_checker::clients::pools::Pool;
 use ringway_checker::clients::queues::{self, QueuePlan, Scene};
 use ringway_checker::clients::relay::Relay;
@@ -311,6 +312,7 @@ fn add_clients(
         scheduler.run_script(Box::<Workflows>::default(), chance.fork());
         scheduler.run_script(Box::<Jobs>::default(), chance.fork());
         scheduler.run_script(Box::<Fifo>::default(), chance.fork());
+        scheduler.run_script(Box::<Operator>::default(), chance.fork());
     }
     if has_workflows || options.canary == Some(Canary::TransferEarly) {
         scheduler.run_script(Box::<Relay>::default(), chance.fork());

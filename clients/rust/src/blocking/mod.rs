@@ -106,6 +106,16 @@ impl Client {
         let inner = now(Subscribed::begin(&self.hub, queue, options, gives_back))?;
         Ok(Subscription { client: self.clone(), inner })
     }
+
+    /// Sends a request as it is, for the commands of operators.
+    #[doc(hidden)]
+    pub fn ask_as_given<T>(
+        &self,
+        request: ringway_protocol::Request<'_>,
+        read: impl FnOnce(ringway_protocol::Reply<'_>) -> Option<T>,
+    ) -> Result<T, Error> {
+        now(self.hub.ask_as_given(request, read))
+    }
 }
 
 /// A payload that is read while it is sent.

@@ -214,6 +214,27 @@ fn without_attributes(schedules: Vec<FullSchedule>) -> Vec<Schedule> {
 }
 
 impl<L: Link> Hub<L> {
+    /// Sends a request as it is.
+    pub(crate) async fn ask_as_given<T>(
+        &self,
+        request: Request<'_>,
+        read: impl FnOnce(Reply<'_>) -> Option<T>,
+    ) -> Result<T, Error> {
+        let mut bytes = Vec::new();
+        request.encode(0, 0, &mut bytes);
+        let Ok(ringway_protocol::frame::Split::Frame(frame)) =
+            ringway_protocol::frame::split(&bytes, FRAME_BYTES_MAX)
+        else {
+            return Err(invalid(Code::TooLarge, "the request does not fit a frame of 1 MiB"));
+        };
+        let may_repeat =
+            Operation::of(frame).map_or(request.kind().is_repeatable(), |it| it.is_repeatable);
+        let again = if may_repeat { Again::Harmless } else { Again::Never };
+        let write = |outbox: &mut Outbox, number| outbox.request(&request, number);
+        let call = Call { kind: request.kind(), queue: QueueId(0), write: &write };
+        self.ask((To::Any, again), &call, self.deadline(), read).await
+    }
+
     async fn list_schedules(
         &self,
         queue: Option<QueueId>,

@@ -98,6 +98,16 @@ impl Client {
         let inner = Subscribed::begin(&self.hub, queue, options, gives_back).await?;
         Ok(Subscription { inner })
     }
+
+    /// Sends a request as it is, for the commands of operators.
+    #[doc(hidden)]
+    pub async fn ask_as_given<T>(
+        &self,
+        request: ringway_protocol::Request<'_>,
+        read: impl FnOnce(ringway_protocol::Reply<'_>) -> Option<T>,
+    ) -> Result<T, Error> {
+        self.hub.ask_as_given(request, read).await
+    }
 }
 
 /// A queue by its name. See [`Queue`](crate::Queue) of the blocking client.

@@ -26,7 +26,11 @@ pub(crate) fn greet(options: &Options, way: Option<&Way>) -> Result<Vec<u8>, Err
     }
     let flags = |way: &Way| if way.is_optional { OPTIONAL } else { 0 };
     let (stream, mut bytes) = (way.map_or(0, |way| stream_for(way.shard) | flags(way)), Vec::new());
-    Request::Greet(Greet::new(options.token.as_bytes())).encode(stream, 0, &mut bytes);
+    Request::Greet(Greet::new(options.token.as_bytes())).encode(
+        stream | ringway_protocol::greeting::rust_client(),
+        0,
+        &mut bytes,
+    );
     Ok(bytes)
 }
 

@@ -129,7 +129,7 @@ impl Driver {
             coordinator.tick();
             coordinator.node().fallen_silent().for_each(|host| front.clients.end_tunnels_of(host));
             if coordinator.is_survey_due() {
-                front.surveys.send_replace(Arc::new(coordinator.survey(front.monitor.read())));
+                front.surveys.send_replace(Arc::new(coordinator.survey(&front.monitor)));
             }
         }
         for event in Self::events(&mut self.local, &mut self.inbox, context) {
@@ -241,7 +241,7 @@ impl Front {
                 Route::Refuse(_) if node.is_forming() => {}
                 Route::Refuse(why) => log::error!("{}", why.sentence),
             }
-            self.surveys.send_replace(Arc::new(coordinator.survey(self.monitor.read())));
+            self.surveys.send_replace(Arc::new(coordinator.survey(&self.monitor)));
             self.routes.send_replace(route);
         }
     }

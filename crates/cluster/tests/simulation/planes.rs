@@ -324,6 +324,7 @@ fn check_seeds(splits: bool, expected: &[&str]) {
         "messages of further parts",
         "workflows done",
         "jobs done",
+        "walks of an operator",
     ]) {
         assert!(seeds.end - seeds.start < SEEDS || happened.contains_key(what), "no {what}");
     }

@@ -155,10 +155,10 @@ fn shown(job: LabelledJob) -> Response<Body> {
 }
 
 fn read_list(query: &str) -> Result<JobList, Problem> {
-    let given = options(query, ["state", "tenant", "cursor", "limit"])?;
-    let [state, tenant, cursor, limit] = given.map(|value| value.filter(|it| !it.is_empty()));
+    let given = options(query, ["state", "task", "tenant", "cursor", "limit"])?;
+    let [state, task, tenant, cursor, limit] = given.map(|value| value.filter(|it| !it.is_empty()));
     let mut list = JobList::default();
-    (list.tenant, list.after) = (tenant, cursor);
+    (list.task, list.tenant, list.after) = (task, tenant, cursor);
     list.state = state.map(|name| name.parse::<State>()).transpose().map_err(Problem::wrong)?;
     if let Some(limit) = limit {
         let limit = whole(&limit).filter(|it| (1..=JobList::LIMIT_MAX.into()).contains(it));
@@ -168,7 +168,10 @@ fn read_list(query: &str) -> Result<JobList, Problem> {
 }
 
 /// Reads a query as forms encode it, with `+` for a space. Refuses all other names.
-fn options<const N: usize>(query: &str, known: [&str; N]) -> Result<[Option<String>; N], Problem> {
+pub fn options<const N: usize>(
+    query: &str,
+    known: [&str; N],
+) -> Result<[Option<String>; N], Problem> {
     if percent_decode_str(query).decode_utf8().is_err() {
         return Err(Problem::wrong("the query has escapes that are not UTF-8"));
     }
@@ -185,7 +188,7 @@ fn options<const N: usize>(query: &str, known: [&str; N]) -> Result<[Option<Stri
     Ok(values)
 }
 
-fn required(name: &str, value: Option<String>) -> Result<String, Problem> {
+pub fn required(name: &str, value: Option<String>) -> Result<String, Problem> {
     value.ok_or_else(|| Problem::wrong(format!("'{name}' is missing: add ?{name}=... to the path")))
 }
 

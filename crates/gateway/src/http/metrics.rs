@@ -6,13 +6,14 @@
 //! A scrape always gets a page. The figures of `host` and `cluster` are read from memory. The rest
 //! are asked of the shards, and are left out if these do not answer in time.
 
+mod attention;
 mod cluster;
+pub mod counters;
 mod durations;
 mod groups;
 mod host;
 mod jobs;
-pub mod spans;
-mod workers;
+pub mod workers;
 mod workflows;
 
 use super::fields::whole;
@@ -24,8 +25,10 @@ use crate::response::Body;
 use ::http::{Response, StatusCode};
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use ringway_jobs::survey::{ENTRIES_MAX, Survey};
 use ringway_jobs::words::{Ask, Summary};
-use ringway_protocol::{Code, Permission};
+use ringway_operator::overview::{self, Status};
+use ringway_protocol::{Code, Permission, QueueId};
 use std::fmt::Write;
 use std::pin::pin;
 
@@ -187,32 +190,33 @@ impl Wanted {
 pub async fn respond(queues: &Queues, wanted: &Wanted) -> Response<Body> {
     let (mut text, serves) = (String::new(), queues.check_leader().is_ok());
     let time_ns = if queues.session.turned_away().is_some() { TURNED_AWAY_NS } else { u64::MAX };
-    let is_complete =
-        serves && within(queues, time_ns, write_plane(&mut text, queues, wanted)).await.is_ok();
+    let plane =
+        async { queues.check_leader().map(|()| write_plane(&mut text, queues, wanted))?.await };
+    let status = within(queues, time_ns, plane).await;
+    let is_complete = status.is_ok();
+    attention::write(
+        &mut text,
+        &status.unwrap_or_else(|why| super::overview::unserved(queues, &why)),
+    );
     let survey = queues.shard.cluster.as_ref().map(|cluster| cluster.survey());
     host::write_state(&mut text, is_complete, false);
     host::write_driver(&mut text);
     cluster::write_serving(&mut text, survey.as_deref(), serves);
     if queues.session.check_cluster(None).is_ok() {
         host::write_resources(&mut text, queues, survey.as_deref());
-        write_sqs(&mut text, queues);
+        counters::write(&mut text, &queues.shard.monitor.counters(), survey.as_deref());
         survey.iter().for_each(|survey| cluster::write_members(&mut text, &survey.status));
         survey.iter().for_each(|survey| host::write_member_drivers(&mut text, survey));
     }
     of_type(TYPE, StatusCode::OK, Body::new(text))
 }
 
-fn write_sqs(text: &mut String, queues: &Queues) {
-    let name = "ringway_sqs_requests_total";
-    let help = "Requests of SQS that this host has answered, by action and result.";
-    durations::describe(text, name, "counter", help);
-    for (action, result, count) in queues.shard.sqs.all_counts.read() {
-        add(text, format_args!("{name}{{action=\"{action}\",result=\"{result}\"}} {count}\n"));
-    }
-}
-
 /// Appends the figures that the shards have to be asked for. It only waits between whole lines.
-async fn write_plane(text: &mut String, queues: &Queues, wanted: &Wanted) -> Result<(), Refused> {
+async fn write_plane(
+    text: &mut String,
+    queues: &Queues,
+    wanted: &Wanted,
+) -> Result<Status, Refused> {
     let shards = match queues.session.may(Permission::Operate, "") {
         true => in_time(queues, queues.stat_plane()).await?,
         // Other users see the figures of their queues.
@@ -224,15 +228,15 @@ async fn write_plane(text: &mut String, queues: &Queues, wanted: &Wanted) -> Res
     Writer { subjects: &subjects.collect::<Vec<_>>() }.write(text, OF_SHARD, pause).await;
     if let Some(figures) = shards.first() {
         durations::write(text, queues.session.stats());
-        queues.shard.spans.iter().for_each(|counts| spans::write(text, counts));
         Writer { subjects: &[(String::new(), figures)] }.write(text, OF_PROCESS, pause).await;
     }
 
-    let most = wanted.queues as usize;
-    let mut listed = in_time(queues, queues.first_queues(&wanted.prefix, most + 1)).await?;
+    let (prefix, most) = (wanted.prefix.clone(), wanted.queues as u32);
+    let survey = Survey { prefix, queues: most, entries: ENTRIES_MAX, ..Survey::default() };
+    let all = overview::read(&super::overview::Patient(queues), &survey).await?;
+    let listed = Vec::from_iter(all.queues.into_iter().map(|it| (it.name, QueueId(it.id))));
     let help = "1 if there are more queues than the parameter `queues` allows.";
-    add_gauge(text, "ringway_scrape_truncated", help, listed.len() > most);
-    listed.truncate(most);
+    add_gauge(text, "ringway_scrape_truncated", help, all.totals.queues > wanted.queues);
     let figures = stream::iter(&listed).map(async |(name, queue)| {
         let figures = async {
             let figures = queues.stat(*queue).await?;
@@ -258,11 +262,15 @@ async fn write_plane(text: &mut String, queues: &Queues, wanted: &Wanted) -> Res
     Writer { subjects: &of_groups }.write(text, groups::ROWS, pause).await;
     jobs::write(text, &summaries);
     workflows::write(text, queues, &listed).await?;
-    workers::write(text, queues).await
+    attention::write_rest(
+        text,
+        super::overview::rest_of(all.totals, of_queues.iter().map(|it| it.1)),
+    );
+    workers::write(text, queues).await.map(|()| all.status)
 }
 
 /// Waits for a reply of the shards, but not for as long as a stalled disk takes.
-async fn in_time<T>(
+pub(super) async fn in_time<T>(
     queues: &Queues,
     reply: impl Future<Output = Result<T, Refused>>,
 ) -> Result<T, Refused> {

@@ -10,6 +10,7 @@
 mod endpoint;
 mod jobs;
 mod messages;
+mod operating;
 mod queues;
 mod routes;
 mod schema;
@@ -76,6 +77,7 @@ fn endpoints() -> impl Iterator<Item = Endpoint> {
         server::cluster_endpoints(),
         jobs::endpoints(),
         jobs::schedule_endpoints(),
+        operating::endpoints(),
     ];
     areas.into_iter().flatten()
 }

@@ -19,6 +19,7 @@ const SCRIPT: &str = concat!(
     include_str!("page/work.js"),
     include_str!("page/queue.js"),
     include_str!("page/job.js"),
+    include_str!("page/mending.js"),
     include_str!("page/schedules.js"),
     include_str!("page/workflow.js"),
     include_str!("page/page.js"),

@@ -5,7 +5,7 @@
 
 use super::problem::Problem;
 use super::text::unescape;
-use super::{cluster, jobs, workflows};
+use super::{cluster, jobs, operating, workflows};
 use ::http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 
@@ -59,6 +59,8 @@ pub enum Route {
     Control(String, jobs::Action),
     /// Show the cluster, after the change with this name.
     Cluster(Option<&'static str>),
+    /// Do a task of an operator.
+    Operate(operating::Action),
 }
 
 const QUEUES: &str = "/v1/queues";
@@ -112,7 +114,10 @@ impl Route {
                     let missing = || Problem::new(StatusCode::NOT_FOUND, sentence);
                     let route =
                         jobs::route(method, path).map(|(name, it)| Route::Control(name, it));
-                    (route, jobs::methods(path).ok_or_else(missing)?)
+                    match operating::route(method, path) {
+                        Some((action, methods)) => (action.map(Route::Operate), methods),
+                        None => (route, jobs::methods(path).ok_or_else(missing)?),
+                    }
                 }
             },
         };

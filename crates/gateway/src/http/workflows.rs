@@ -128,7 +128,16 @@ pub async fn respond(
             return Ok(json::response(created_or_found(started.started), &started));
         }
         Action::Definition => return definition(queues, name).await,
-        Action::Instances => Ask::List(wanted(query)?),
+        Action::Instances => match wanted(query)? {
+            (list, None) => Ask::List(list),
+            (list, Some(state)) => {
+                let read = async |id| {
+                    ringway_operator::instances_in(queues, id, &state, list.clone()).await
+                };
+                let page = queues.on_existing(&format!("{name}{SUFFIX}"), read).await?;
+                return Ok(json::response(StatusCode::OK, &page));
+            }
+        },
         Action::Show(id) => match wait_ms(query)? {
             wait_ms @ 1.. if !queues.session.is_draining() => {
                 Ask::Wait(Wait { id, wait_ms, known: None })
@@ -192,23 +201,25 @@ fn wait_ms(query: &str) -> Result<u32, Problem> {
     wait_ms.ok_or_else(|| Problem::wrong(format!("'wait_ms' is 0 to {WAIT_MS_MAX}")))
 }
 
-fn wanted(query: &str) -> Result<List, Problem> {
-    let mut wanted = List::default();
+fn wanted(query: &str) -> Result<(List, Option<String>), Problem> {
+    let (mut wanted, mut state) = (List::default(), None);
     for (name, value) in text::pairs(query) {
         match (&*name, &*value) {
             ("after", _) => wanted.after = value.into_owned(),
+            ("state", _) => state = Some(value.into_owned()).filter(|it| !it.is_empty()),
             ("stuck", _) => wanted.stuck = is_on(&value)?,
             ("limit", _) => match ringway_values::count(&value) {
                 Ok(limit @ 1..=INSTANCES_MAX) => wanted.limit = limit as u32,
                 _ => return Err(Problem::wrong(format!("'limit' is 1 to {INSTANCES_MAX}"))),
             },
             _ => {
-                let sentence = format!("'{name}' is unknown: the options are after, limit, stuck");
+                let sentence =
+                    format!("'{name}' is unknown: the options are after, limit, state, stuck");
                 return Err(Problem::wrong(sentence));
             }
         }
     }
-    Ok(wanted)
+    Ok((wanted, state))
 }
 
 /// Lists all workflows, with the numbers of their instances.

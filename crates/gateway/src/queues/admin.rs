@@ -4,12 +4,13 @@ use super::{Queues, Refused};
 use crate::proto::{ListResponse, ListedQueue};
 use ringway_jobs::queues::{MOVE_UNFINISHED, MoveState};
 use ringway_jobs::words::{Ask, Move, Moved};
+use ringway_operator::Administered;
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_protocol::reply::{BrowsePage, GROUP_COLUMNS, QUEUE_COLUMNS, SHARD_COLUMNS};
-use ringway_protocol::request::{Browse, GroupFlags, HeaderFilter, encode_remove};
+use ringway_protocol::request::{Browse, GroupFlags, HeaderFilter};
 use ringway_protocol::{Code, QueueId, QueueName, QueueOptions, Reply, Request};
 use ringway_shards::queue::listing::{NOT_SUMMED, WHOLE_QUEUES};
 
@@ -102,25 +103,6 @@ impl Queues {
         self.ask(Request::Stat { queue: None }, figures).await
     }
 
-    /// Names and ids of the first queues with this prefix.
-    pub async fn first_queues(
-        &self,
-        prefix: &str,
-        most: usize,
-    ) -> Result<Vec<(String, QueueId)>, Refused> {
-        let (mut found, mut cursor) = (Vec::new(), 0);
-        while found.len() < most {
-            let limit = LIST_ENTRIES_MAX.min((most - found.len()) as u32);
-            let (next, named) = self.list_ids((cursor, limit), prefix).await?;
-            found.extend(named);
-            cursor = next;
-            if cursor == 0 {
-                break;
-            }
-        }
-        Ok(found)
-    }
-
     /// The cursor of the next page, and the names and ids in this one.
     pub async fn list_ids(
         &self,
@@ -211,15 +193,11 @@ impl Queues {
 
     /// Removes a message unless it is leased; returns how many were removed.
     pub async fn remove(&self, name: &str, sequence: u64) -> Result<u32, Refused> {
-        let remove = async |queue| {
-            let write =
-                |out: &mut Vec<u8>, number| encode_remove(queue, &[sequence], (0, number), out);
-            self.ask_with(write, read!(Reply::Removal(removal) => removal.removed)).await
-        };
+        let remove = async |queue| self.remove_all(queue, &[sequence]).await;
         self.on_existing(name, remove).await
     }
 
-    async fn move_back(&self, name: &str, wanted: Move) -> Result<(u64, u64), Refused> {
+    pub(super) async fn move_back(&self, name: &str, wanted: Move) -> Result<(u64, u64), Refused> {
         let id = self.shard.sqs.new_id().to_string();
         let ask = Ask::Move(Move { id, redrive: true, wait_ms: WAIT_MS_MAX, ..wanted });
         let Moved { moved, refused, state } = self.control(name, &ask).await?;

@@ -18,6 +18,9 @@ impl Store {
     /// Counts, and panics if a change has passed unnoticed. Visits all objects.
     pub fn check_accounts(&mut self) {
         self.count_all();
+        if !self.segments.changes.follows {
+            self.check_gauges();
+        }
         for queue in self.catalog.iter() {
             queue.known_rare().iter().for_each(|rare| rare.settings_bytes.set(None));
             let owned = measure(queue, &self.workflows);

@@ -42,6 +42,11 @@ impl<T: Default + Clone> Tracker<T> {
         self.changed.is_empty()
     }
 
+    /// Returns the changed slots, the latest first.
+    pub fn changed(&self) -> impl Iterator<Item = u32> {
+        self.changed.iter().rev().copied()
+    }
+
     /// Returns the slot that changed first, and its value. The caller has to clear its flag.
     pub fn next(&mut self) -> Option<(u32, &mut T)> {
         self.peak = self.peak.max(self.changed.len());

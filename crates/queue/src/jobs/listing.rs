@@ -36,6 +36,7 @@ impl Search<'_> {
     fn wants(&self, label: &Label<'_>) -> bool {
         !label.id.is_empty()
             && self.list.tenant.as_ref().is_none_or(|tenant| tenant.as_bytes() == label.tenant)
+            && self.list.task.as_ref().is_none_or(|task| task.as_bytes() == label.task)
             && self.owner.is_none_or(|owner| owner.as_bytes() == label.owner)
     }
 

@@ -142,6 +142,8 @@ impl Store {
         queue.trim_kept(&mut self.segments);
         queue.check();
         let slot = id.slot() as u32;
+        let (queue, gauges) = self.catalog.with_gauges(slot);
+        (options != before).then(|| gauges.forget_refusals());
         if options.ttl_ms != before.ttl_ms {
             queue.forget_spared();
             if let Some(timer) = queue.lifetimes.take() {

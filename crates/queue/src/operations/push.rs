@@ -73,6 +73,7 @@ impl Store {
         };
         let holder = queue.groups.at_mut(group);
         holder.waits.subscriptions += 1;
+        holder.waiting.has_subscribers = true;
         let place = GroupSlot { slot: subscribe.queue.slot() as u32, group };
         if holder.single_active {
             self.claim(place, origin);

@@ -38,6 +38,8 @@ impl Store {
         self.schedule.place_again(now);
         let all: Vec<QueueId> = self.catalog.iter().map(|queue| queue.id).collect();
         for queue in all {
+            let (found, gauges) = self.catalog.with_gauges(queue.slot() as u32);
+            gauges.skip_events(found);
             self.note_held(queue);
             self.resume_moves(queue.slot() as u32, now);
         }

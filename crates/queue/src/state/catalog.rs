@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ringway_jobs::attention::Cause;
 use ringway_jobs::definition::{FIFO_DEDUP_MS, FIFO_SUFFIX, UNLIMITED, lift_default_limits};
 use ringway_memory::prefetch;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
@@ -14,6 +15,7 @@ use ringway_protocol::reply::ListEntry;
 use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
 
 use super::queue::Queue;
+use crate::clock::Now;
 use crate::containers::heap::heap;
 use crate::containers::ids::{FIRST_NUMBER, LOWER_BITS, NS_PER_NUMBER, number};
 use crate::containers::slab::is_spare;
@@ -21,6 +23,7 @@ use crate::containers::tally::Tally;
 use crate::containers::tracker::Tracker;
 use crate::log::changes::Change;
 use crate::state::account::Counted;
+use crate::state::gauges::{Gauges, second_of};
 
 /// Maximum number of slots that one call of [`Catalog::list`] examines.
 const LISTED_PER_CALL_MAX: usize = 4096;
@@ -85,6 +88,8 @@ pub(crate) struct Catalog {
     pub unknown: Rejection,
     /// The indices in `slots` whose queues have to be counted again, and the sum over all queues.
     pub tracker: Tracker<()>,
+    /// In the order of `slots`. Those at the end may be missing.
+    pub gauges: Vec<Gauges>,
     pub counted: Counted,
 }
 
@@ -105,6 +110,7 @@ impl Catalog {
             deleted,
             unknown,
             tracker: Tracker::default(),
+            gauges: Vec::new(),
             counted: Counted::default(),
         }
     }
@@ -191,6 +197,9 @@ impl Catalog {
             self.slots.shrink_to_fit();
             self.free.shrink_to_fit();
             self.tracker.truncate(0);
+            self.gauges
+                .truncate(self.gauges.iter().rposition(|it| it.id != 0).map_or(0, |it| it + 1));
+            self.gauges.shrink_to_fit();
         }
         // The root of an emptied tree would keep a page of the allocator.
         if self.names.is_empty() && self.deleted.is_empty() {
@@ -396,6 +405,11 @@ impl Catalog {
         let queue = self.slots[place].queue.take().expect("the id was just found");
         self.names.remove(&queue.name);
         self.count.subtract(1);
+        self.gauges.get_mut(place).map(std::mem::take);
+        // The gauges of a queue and of its dead letters depend on each other.
+        let home = queue.name.as_str().strip_suffix(ringway_protocol::name::DEAD_LETTER_SUFFIX);
+        let partner = home.map_or_else(|| queue.name.dead_letter(), |it| QueueName::new(it).ok());
+        partner.and_then(|name| self.named(&name)).map(|slot| self.at_mut(slot));
         self.deleted.insert(slot, queue);
         Ok(())
     }
@@ -446,6 +460,29 @@ impl Catalog {
         let queue = self.slots[place as usize].queue.as_deref_mut()?;
         queue.is_changed = false;
         Some(queue)
+    }
+
+    /// Returns the ids of the queues that have changed since they were counted.
+    pub fn changed(&self) -> impl Iterator<Item = QueueId> {
+        self.tracker.changed().filter_map(|it| Some(self.slots[it as usize].queue.as_ref()?.id))
+    }
+
+    /// Returns a queue with its gauges. That does not count as a change.
+    pub fn with_gauges(&mut self, slot: u32) -> (&mut Queue, &mut Gauges) {
+        let place = self.place(slot);
+        if self.gauges.len() <= place {
+            self.gauges.resize(place + 1, Gauges::default());
+        }
+        let queue = self.slots[place].queue.as_mut().expect("the queue exists");
+        self.gauges[place].assign(queue);
+        (queue, &mut self.gauges[place])
+    }
+
+    /// Notes an event that needs attention, unless the queue is gone.
+    pub fn note(&mut self, id: QueueId, event: Cause, now: Now) {
+        if self.get(id).is_ok() {
+            self.with_gauges(id.slot() as u32).1.note(event, second_of(now.ms()));
+        }
     }
 
     /// Prefetches the entry that points to the queue in a slot.
@@ -529,4 +566,4 @@ pub(crate) fn defaults_for(name: &QueueName, mut defaults: QueueOptions) -> Queu
     if fit(name, defaults).is_ok() { defaults } else { unlimited }
 }
 
-heap!(Catalog: slots, free, names, deleted, tracker);
+heap!(Catalog: slots, free, names, deleted, tracker, gauges);

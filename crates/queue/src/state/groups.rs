@@ -138,6 +138,7 @@ pub(crate) struct Group {
     pub turn: Rotation,
     /// Number of dropped messages that no delivery has reported yet.
     pub untold_drops: u32,
+    pub waiting: super::gauges::Waiting,
 }
 
 impl Group {
@@ -182,6 +183,7 @@ impl Group {
             counters: Counters::default(),
             turn: Rotation::default(),
             untold_drops: 0,
+            waiting: Default::default(),
         }
     }
 

@@ -255,7 +255,7 @@ impl Queue {
         self.groups.iter().map(|(_, group)| group.leased).sum()
     }
 
-    fn sum(&self, counter: impl Fn(&Group) -> u64) -> u64 {
+    pub(super) fn sum(&self, counter: impl Fn(&Group) -> u64) -> u64 {
         self.groups.iter().map(|(_, group)| counter(group)).sum()
     }
 
@@ -297,7 +297,7 @@ impl Queue {
             self.logs.kept().messages,
             self.counted(|counters| counters.dead_letters_refused),
             self.counters.moved_out,
-            self.oldest_age_ms(segments, now),
+            self.oldest_ms(segments).map_or(0, |put_ms| now.ms().saturating_sub(put_ms)),
             self.puts.per_second(now.ns),
             self.acks.per_second(now.ns),
             u64::from(self.pause.puts) + 2 * u64::from(self.pause.takes),
@@ -332,12 +332,10 @@ impl Queue {
         ]
     }
 
-    /// Returns the age in milliseconds of the oldest message that some group needs, or 0. Scheduled
-    /// messages do not count.
-    fn oldest_age_ms(&self, segments: &Segments, now: Now) -> u64 {
+    /// Returns when the oldest message was put that is due and not done.
+    pub(super) fn oldest_ms(&self, segments: &Segments) -> Option<u64> {
         let logs = (0..SCHEDULED).filter_map(|priority| self.logs.get(priority));
-        let oldest = logs.filter_map(|log| log.oldest_put_ms(segments)).min();
-        oldest.map_or(0, |put_ms| now.ms().saturating_sub(put_ms))
+        logs.filter_map(|log| log.oldest_put_ms(segments)).min()
     }
 
     /// Asserts the invariants that hold after every batch.

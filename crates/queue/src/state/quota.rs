@@ -54,6 +54,7 @@ pub struct Quota {
 pub struct Scope {
     name: Box<str>,
     is_prefix: bool,
+    is_watch_only: bool,
 }
 
 impl Scope {
@@ -65,10 +66,21 @@ impl Scope {
         let (name, is_prefix) = text.strip_suffix('*').map_or((text, false), |it| (it, true));
         let is_valid = QueueName::check(name.as_bytes()).is_ok() && !name.ends_with(['.', '/']);
         if is_valid || text == "*" {
-            Ok(Self { name: name.into(), is_prefix })
+            Ok(Self { name: name.into(), is_prefix, is_watch_only: false })
         } else {
             Err(NOT_A_SCOPE)
         }
+    }
+
+    /// Makes it one that grants only watching, in whichever list of permissions it stands.
+    pub fn watch_only(self) -> Self {
+        Self { is_watch_only: true, ..self }
+    }
+
+    /// Returns true if it was made by [`Scope::watch_only`].
+    #[inline]
+    pub fn is_watch_only(&self) -> bool {
+        self.is_watch_only
     }
 
     /// Returns true if the scope includes the queue with this name.

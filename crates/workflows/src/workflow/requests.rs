@@ -65,6 +65,9 @@ impl Workflow {
                 Ok(json(serde_json::to_vec(&state)))
             }
             Ask::List(list) => Ok(json(serde_json::to_vec(&self.list(name, list)))),
+            Ask::ListIn(state, list) => {
+                Ok(json(serde_json::to_vec(&self.list_in(name, state, list)?)))
+            }
             Ask::Signal(step) | Ask::Complete(step) => {
                 let result = payload(&step.result, &step.result_base64)?;
                 self.give(step, matches!(ask, Ask::Signal(_)), &result, now, record)?;
@@ -141,8 +144,38 @@ impl Workflow {
         given.unwrap_or(Err(TOO_LATE.into())).map_err(|why| refused(Code::Conflict, why))
     }
 
-    fn list(&self, name: &str, list: &words::List) -> words::Page {
-        let most = if list.limit == 0 { 100 } else { (list.limit as usize).min(PAGE_MAX) };
+    /// Returns the number of instances that do not continue by themselves.
+    pub fn stuck(&self) -> usize {
+        self.stuck.len()
+    }
+
+    /// Examines one page of the longest size.
+    fn list_in(
+        &self,
+        name: &str,
+        state: &str,
+        list: &words::List,
+    ) -> Result<(words::Page, String), Refused> {
+        if !["running", "done", "failed", "cancelled"].contains(&state) {
+            return Err(refused(
+                Code::InvalidOption,
+                "the states are running, done, failed and cancelled",
+            ));
+        }
+        let mut page = self.list(name, &words::List { limit: u32::MAX, ..list.clone() });
+        let last = |page: &words::Page| page.instances.last().map(|it| it.id.clone());
+        let (mut after, most) = (last(&page), page_size(list));
+        page.instances.retain(|instance| instance.state == state);
+        if page.instances.len() > most {
+            page.instances.truncate(most);
+            (after, page.more) = (last(&page), true);
+        }
+        Ok((page, after.unwrap_or_default()))
+    }
+
+    /// Returns a page of the instances, without their payloads and steps.
+    pub fn list(&self, name: &str, list: &words::List) -> words::Page {
+        let most = page_size(list);
         let after = (Bound::Excluded(&*list.after), Bound::Unbounded);
         let ids: Box<dyn Iterator<Item = &Rc<str>>> = match list.stuck {
             true => Box::new(self.stuck.range::<str, _>(after)),
@@ -178,4 +211,8 @@ fn origin(start: &words::Start) -> Result<Origin, Refused> {
     let [tenant, owner] =
         [&start.tenant, &start.owner].map(|it| it.as_deref().unwrap_or_default().into());
     Ok(Origin { tenant, priority: start.priority, owner, stops: false })
+}
+
+fn page_size(list: &words::List) -> usize {
+    if list.limit == 0 { 100 } else { (list.limit as usize).min(PAGE_MAX) }
 }

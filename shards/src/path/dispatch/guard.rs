@@ -119,7 +119,7 @@ impl<S> Dispatcher<'_, S> {
         let [first, second] = subjects(kind, frame);
         let grant = match (first, second) {
             (Some((Subject::Queue(queue), permission)), None)
-                if !is_followed && kind != Kind::Browse =>
+                if !is_followed && !matches!(kind, Kind::Browse | Kind::Workflow) =>
             {
                 Some(self.performer.gate.grant(queue, user, permission))
             }
@@ -160,6 +160,9 @@ impl<S> Dispatcher<'_, S> {
         // Every user may browse the reports of pools, but sees only the reports about queues that
         // are visible to that user.
         let permission = permission.filter(|_| kind != Kind::Browse || *name != *REPORTS);
+        // The requests about workflows that need this permission only read.
+        let is_watching = kind == Kind::Workflow && gate.watches(user, &name);
+        let permission = permission.filter(|it| !is_watching || *it != Permission::Take);
         if let Some(Pending { event, .. }) = pending {
             event.queue.extend([if event.queue.is_empty() { "" } else { " " }, &name]);
         }
@@ -286,7 +289,16 @@ fn subjects_of(
 fn control_subject(queue: QueueId, ask: &str) -> Option<(Subject<'_>, Option<Permission>)> {
     let parsed = from_json(ask).ok()?;
     let subject = match &parsed {
-        Ask::AllSchedules(_) | Ask::Usage(_) => return None,
+        Ask::AllSchedules(_)
+        | Ask::Usage(_)
+        | Ask::Survey(_)
+        | Ask::Consumers(_)
+        | Ask::Connections(_) => return None,
+        // The audit log gets the address in place of a queue.
+        Ask::Close(close) => {
+            let address = ask.matches(close.address.as_str()).next().unwrap_or_default();
+            return Some((Subject::Name(address), Some(Permission::Operate)));
+        }
         Ask::Declare(Declare { name, .. }) | Ask::Queue(queues::Ask::Create(name, _)) => {
             // A name that JSON has escaped needs the permission for all queues.
             Subject::Name(ask.matches(name.as_str()).next().unwrap_or_default())

@@ -141,7 +141,7 @@ impl<S> Dispatcher<'_, S> {
     fn other_shard_wanted(&self, frame: Frame<'_>) -> Option<usize> {
         (frame.header.kind == Kind::Greet as u8).then_some(())?;
         let version = Greet::decode(frame.body).and_then(|greet| greet.agree()).ok()?;
-        let shard = wanted_shard(version, frame.header.stream & !OPTIONAL)?;
+        let shard = wanted_shard(version, frame.header.stream)?;
         (shard != self.performer.shard && self.handoffs.local().contains(&shard)).then_some(shard)
     }
 
@@ -188,7 +188,7 @@ impl<S> Dispatcher<'_, S> {
         let (user, seat) =
             gate.admit(Credentials { token: greet.token, names: &names, address }, is_optional)?;
         connection.identity = Identity { user, interface: Interface::Native };
-        connection.seat = seat;
+        (connection.seat, connection.greeted) = (seat, (version, frame.header.stream));
         let partitions = self.performer.stores.partitions();
         Ok(Welcome {
             version,

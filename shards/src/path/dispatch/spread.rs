@@ -62,8 +62,10 @@ impl<S> Dispatcher<'_, S> {
             let any = from.is_some_and(is_spread) || to.is_some_and(is_spread);
             return any.then(|| self.begin(connection, peer, frame));
         }
-        // Each part has a history of its own.
-        if self.administers_part(kind, || number(0)) && control_of(frame) != Some(Ask::History {}) {
+        // Each part has a history and dead letters of its own.
+        if self.administers_part(kind, || number(0))
+            && !matches!(control_of(frame), Some(Ask::History {} | Ask::DeadLetters(_)))
+        {
             return Some(self.refuse(connection, peer, frame, IS_A_PART));
         }
         if kind.target() != Target::Queue {

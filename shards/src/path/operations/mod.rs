@@ -267,6 +267,11 @@ impl Operations {
         slot
     }
 
+    /// Returns the client of each operation in progress, and the operation's own id as a peer.
+    pub(crate) fn clients(&self) -> impl Iterator<Item = ((u8, u64), u64)> {
+        self.slots.iter().flat_map(|slot| &slot.call).map(|it| (it.origin.asker(), it.peer))
+    }
+
     fn call(&mut self, slot: u32) -> &mut Call {
         self.slots[slot as usize].call.as_mut().expect("a slot in use has a call")
     }

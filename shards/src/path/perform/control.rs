@@ -4,7 +4,9 @@ use std::rc::Rc;
 
 use ringway_jobs::operations::Operation;
 use ringway_jobs::queues::Ask as OfQueue;
-use ringway_jobs::words::{Ask, Attributes, FullSchedule, List, Next, Page, from_json, to_json};
+use ringway_jobs::words::{
+    Ask, Attributes, FullSchedule, LabelledJob, List, Next, Page, from_json, to_json,
+};
 use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Rejection, Reply};
 use ringway_workflows::Refused;
 
@@ -24,6 +26,11 @@ pub(super) const OLD_HOSTS: Rejection = Rejection::new(
 pub(super) const NEW_SETTINGS: Rejection = Rejection::new(
     Code::Unsupported,
     "some members of the cluster cannot read these settings: upgrade the other hosts",
+);
+
+const ONLY_OWN_JOBS: Rejection = Rejection::new(
+    Code::Forbidden,
+    "the user lacks the permission 'watch', 'take' or 'administer' for this queue",
 );
 
 impl Performer {
@@ -48,9 +55,26 @@ impl Performer {
         let queue = ask.lease().map_or(queue, |lease| self.spreads.leased(queue, LeaseId(lease)));
         self.may_control(origin.identity.user, queue, &ask)?;
         let owner = self.owner_in(origin.identity.user, queue);
+        let watches = owner.is_some() && self.watches(origin.identity.user, queue);
         let store = self.stores.of(queue);
         store.check_job(queue, &ask)?;
         let reply = match ask {
+            Ask::Jobs(list) if watches => {
+                let mut page = store.list_jobs(queue, &list, None, now)?;
+                page.jobs.iter_mut().for_each(|job| hide_results(job, owner.as_deref()));
+                Ok(Some(to_json(&page)))
+            }
+            Ask::Show(id) if watches => {
+                let mut job = store.job(queue, &id, now)?;
+                hide_results(&mut job, owner.as_deref());
+                Ok(Some(to_json(&job)))
+            }
+            Ask::DeadLetters(_) if owner.is_some() && !watches => return Err(ONLY_OWN_JOBS),
+            Ask::DeadLetters(ask) => {
+                let mut page = store.sum_up_letters(queue, &ask, now)?;
+                page.parts.extend(self.spreads.parts(queue).iter().skip(1).map(|part| part.0));
+                Ok(Some(to_json(&page)))
+            }
             Ask::Jobs(list) => {
                 Ok(Some(to_json(&store.list_jobs(queue, &list, owner.as_deref(), now)?)))
             }
@@ -83,7 +107,7 @@ impl Performer {
         queue: QueueId,
         ask: Ask,
     ) -> Result<String, Refused> {
-        let gate = Rc::clone(&self.gate);
+        let (gate, partition) = (Rc::clone(&self.gate), queue.partition() as u8);
         let (now, store) = (self.now, self.stores.of(queue));
         let mut schedule = match ask {
             Ask::Begin(job) => return Ok(to_json(&store.begin(queue, &job, now)?)),
@@ -102,7 +126,12 @@ impl Performer {
             Ask::Watch {} => return Ok(to_json(&store.watch(queue)?)),
             Ask::Show(id) => return Ok(to_json(&store.job(queue, &id, now)?)),
             Ask::Cancel(id) => return Ok(to_json(&store.cancel_job(queue, &id, now)?)),
-            Ask::Wait(_) | Ask::WaitWatch(_) | Ask::Move(_) | Ask::Retry(_) | Ask::Jobs(_) => {
+            Ask::Wait(_)
+            | Ask::WaitWatch(_)
+            | Ask::Move(_)
+            | Ask::Retry(_)
+            | Ask::Jobs(_)
+            | Ask::DeadLetters(_) => {
                 unreachable!("these may wait")
             }
             Ask::Delete(id) => return Ok(to_json(&store.delete_job(queue, &id, now)?)),
@@ -113,6 +142,12 @@ impl Performer {
                 return Ok(to_json(&self.schedules(user, (queue, true), &list)?));
             }
             Ask::Usage(start) => return Ok(to_json(&self.usage(user, queue, start.position)?)),
+            Ask::Survey(ask) => return Ok(to_json(&self.survey(user, partition, &ask))),
+            Ask::Consumers(from) => return Ok(to_json(&self.consumers(user, (partition, from)))),
+            Ask::Connections(from) => {
+                return Ok(to_json(&self.connections(user, (partition, from))?));
+            }
+            Ask::Close(close) => return Ok(to_json(&self.close_connection(user, close)?)),
             Ask::History {} => {
                 let mut history = self.history.of(&self.stores, queue, now)?;
                 history.parts.extend(self.spreads.parts(queue).iter().skip(1).map(|part| part.0));
@@ -152,6 +187,7 @@ impl Performer {
         {
             let store = self.stores.get(queue);
             match ask {
+                Ask::Show(_) if self.watches(user, queue) => {}
                 Ask::Show(id) | Ask::Cancel(id) | Ask::Retry(id) => {
                     store.check_owner(queue, id, &owner, self.now)?;
                 }
@@ -204,6 +240,7 @@ impl Performer {
         let shows = |name: &str| self.gate.shows(user, name);
         let is_own = |queue: &str, of_schedule: Option<&str>| {
             owner(&self.gate, user, queue).is_none_or(|name| Some(&*name) == of_schedule)
+                || self.gate.watches(user, queue)
         };
         let mut page = self.stores.get(queue).schedules((queue, all), list, shows, is_own)?;
         page.schedules.iter_mut().for_each(|schedule| self.hide_payload(user, schedule));
@@ -212,6 +249,10 @@ impl Performer {
             page.next = Some(Next { queue: QueueId::new(1, next as u8, 1).0, after: "0/".into() });
         }
         Ok(page)
+    }
+
+    fn watches(&self, user: UserId, queue: QueueId) -> bool {
+        self.stores.get(queue).name(queue).is_ok_and(|name| self.gate.watches(user, name))
     }
 
     fn hide_payload(&self, user: UserId, shown: &mut FullSchedule) {
@@ -238,5 +279,12 @@ impl Performer {
         let runs = self.stores.of(queue).run_due_schedules(queue, &may_run, self.now);
         self.stats().puts.add(runs);
         true
+    }
+}
+
+/// Leaves a user who watches only the results of its own jobs.
+fn hide_results(shown: &mut LabelledJob, user: Option<&str>) {
+    if shown.owner.as_deref() != user {
+        (shown.job.progress, shown.job.result, shown.job.result_base64) = Default::default();
     }
 }

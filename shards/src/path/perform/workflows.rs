@@ -53,8 +53,10 @@ impl Performer {
         if self.spreads.has(queue) {
             return Err(SPREAD);
         }
-        self.stores.get(queue).name(queue)?;
+        let name = self.stores.get(queue).name(queue)?;
+        let may_read = self.gate.check(asker.origin.identity.user, Some(Permission::Take), name);
         let reply = match Ask::parse(ask) {
+            Ok(Ask::Wait(_)) if may_read.is_err() => return may_read.map(|()| Performed::Answered),
             Ok(mut ask) => {
                 if let Ask::Start(start) = &mut ask {
                     start.owner = self.owner_in(asker.origin.identity.user, queue);
@@ -72,6 +74,7 @@ impl Performer {
                             None => return Ok(Performed::Waiting(0)),
                         }
                     }
+                    (Ok(state), Ask::Show(_)) if may_read.is_err() => Ok(without_payloads(&state)),
                     (reply, _) => reply,
                 }
             }
@@ -265,4 +268,14 @@ pub fn encode_inquiry(inquiry: &Inquiry, out: &mut Vec<u8>) {
         out.extend([u8::from(question.withdraws) + u8::from(question.stops), child.len() as u8]);
         out.extend_from_slice(child.as_bytes());
     }
+}
+
+/// Returns the state of an instance for a user who only watches.
+fn without_payloads(json: &[u8]) -> Vec<u8> {
+    use ringway_jobs::words::{from_json, to_json};
+    let mut state: ringway_workflows::words::State =
+        from_json(&String::from_utf8_lossy(json)).expect("the workflow has written it");
+    (state.input, state.input_base64, state.result, state.result_base64) = Default::default();
+    state.steps.iter_mut().for_each(|it| (it.result, it.result_base64) = (None, None));
+    to_json(&state).into_bytes()
 }

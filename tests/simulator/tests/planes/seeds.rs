@@ -126,6 +126,7 @@ fn workflows_end_whatever_happens() {
     for name in [
         "steps that failed",
         "jobs done",
+        "walks of an operator",
         "jobs cancelled",
         "batches of a key",
         "dead letters moved on",

@@ -49,6 +49,8 @@ SLEEPING_MAX = 2048
 """Requests that a server lets sleep for one connection."""
 GREETING_NUMBER = int.from_bytes(b"\r\n\r\n", "little")
 """The number of the greeting is a line break, so that servers of text protocols answer at once."""
+CLIENT = 2 << 28 | 0 << 24 | 1 << 16 | 0 << 10
+"""The bits in the stream of a greeting that name this client and its version."""
 OPTIONAL = 1 << 31
 """The bit in the stream of a greeting that says that the client can do without the connection."""
 _TURNED_AWAY: dict[int, type[ConnectFailed]] = {
@@ -166,7 +168,7 @@ class Link:
         self._reader, self._first, self._goodbye = FrameReader(), b"", None
         self._greeted, self._heard = True, now
         stream = 0 if self.shard is None else self.shard + 1
-        stream |= OPTIONAL if self.first else 0
+        stream |= CLIENT | (OPTIONAL if self.first else 0)
         return frame(Kind.GREET, GREETING_NUMBER, requests.greet(self._token).body, stream)
 
     def received(self, data: bytes, now: float) -> None:

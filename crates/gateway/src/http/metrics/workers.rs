@@ -9,6 +9,8 @@ use ringway_protocol::reply::BrowsePage;
 use ringway_protocol::request::{Browse, MessageState};
 use ringway_protocol::{GroupId, QueueId};
 use serde::Deserialize;
+use serde_json::{Value, json};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Pages of reports that are read. Pools may add reports as fast as they are read.
@@ -16,7 +18,7 @@ const PAGES_MAX: usize = 64;
 
 /// What is needed of the report of a pool.
 #[derive(Deserialize)]
-struct Pool {
+pub struct Pool {
     queue: String,
     host: String,
     pid: u32,
@@ -27,8 +29,11 @@ struct Pool {
     workers: Vec<Worker>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, serde::Serialize)]
 struct Worker {
+    pid: Option<u32>,
+    job: Option<String>,
+    busy_ms: Option<u64>,
     state: String,
     /// Jobs that it has answered. Earlier pools do not say how many of them are done.
     jobs: u64,
@@ -70,10 +75,35 @@ impl Pool {
 
 /// Appends the figures of the pools whose queues the user may see.
 pub async fn write(text: &mut String, queues: &Queues) -> Result<(), Refused> {
-    // The queue of the reports does not exist before the first pool has reported.
-    let latest = queues.on_existing(REPORTS, async |queue| latest(queues, queue).await);
-    write_all(text, &in_time(queues, async { Ok(latest.await.unwrap_or_default()) }).await?);
+    write_all(text, &read(queues).await?);
     Ok(())
+}
+
+pub async fn read(queues: &Queues) -> Result<Vec<Pool>, Refused> {
+    // The queue of the reports does not exist before the first pool has reported. Opening it does
+    // not create it, and spares a search among all queues.
+    let latest = queues.on(REPORTS, async |queue| latest(queues, queue).await);
+    in_time(queues, async { Ok(latest.await.unwrap_or_default()) }).await
+}
+
+/// Returns so many pools and workers for the web page: those with the most errors, and the busiest.
+pub fn summary(mut pools: Vec<Pool>, most: usize) -> Value {
+    pools.sort_by_key(|pool| Reverse(pool.sum(|it| it.errors.saturating_add(it.restarts))));
+    let process = |pool: &Pool, pid: u32| format!("{:.100}, {pid}", pool.host);
+    let sums = pools.iter().take(most).map(|pool| {
+        let figures = ROWS.iter().map(|it| (it.0.trim_start_matches("ringway_pool_"), it.2(pool)));
+        let figures = BTreeMap::from_iter(figures);
+        json!({ "queue": pool.queue, "process": process(pool, pool.pid), "figures": figures })
+    });
+    let mut workers =
+        Vec::from_iter(pools.iter().flat_map(|pool| pool.workers.iter().map(move |it| (pool, it))));
+    workers.sort_by_key(|(_, worker)| Reverse(worker.busy_ms.unwrap_or(0) / 1_000));
+    let first = workers.iter().take(most).map(|(pool, worker)| {
+        let process = process(pool, worker.pid.unwrap_or(pool.pid));
+        json!({ "queue": pool.queue, "process": process, "figures": worker })
+    });
+    let (first, sums) = (Vec::from_iter(first), Vec::from_iter(sums));
+    json!({ "count": pools.len(), "first": sums, "worker_count": workers.len(), "workers": first })
 }
 
 /// Returns the last report of each pool.

@@ -14,7 +14,9 @@ pub async fn write(
     queues: &Queues,
     listed: &[(String, QueueId)],
 ) -> Result<(), Refused> {
-    let readable = listed.iter().filter(|(name, _)| queues.session.may(Permission::Take, name));
+    let readable = listed.iter().filter(|(name, _)| {
+        queues.session.may(Permission::Take, name) || queues.session.watches(name)
+    });
     let flows = readable.filter_map(|(name, id)| Some((name.strip_suffix(SUFFIX)?, *id)));
     let ask = Ask::List(List { limit: 1, ..List::default() });
     let counted = stream::iter(flows).map(async |(name, queue)| {

@@ -27,6 +27,7 @@ pub fn endpoints() -> Vec<Endpoint> {
     let history = object().field("minutes", array(minute));
     let selection = object()
         .property("state", choice(names_of::<State>()))
+        .property("task", label())
         .property("tenant", label())
         .property("limit", range(1, JobList::LIMIT_MAX).about("Most jobs."))
         .property("cursor", cursor());

@@ -6,7 +6,8 @@
 use crate::http::route::Route;
 use std::collections::BTreeSet;
 
-const ROUTER: [&str; 4] = [
+const ROUTER: [&str; 5] = [
+    include_str!("../operating.rs"),
     include_str!("../route.rs"),
     include_str!("../cluster.rs"),
     include_str!("../jobs.rs"),

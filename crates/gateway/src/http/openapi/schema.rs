@@ -76,7 +76,9 @@ pub fn boolean() -> ObjectBuilder {
 }
 
 pub fn unsigned() -> ObjectBuilder {
-    object().schema_type(Type::Integer).minimum(Some(0))
+    // Without a format, generated clients read 32 bits.
+    let format = utoipa::openapi::SchemaFormat::KnownFormat(utoipa::openapi::KnownFormat::Int64);
+    object().schema_type(Type::Integer).format(Some(format)).minimum(Some(0))
 }
 
 pub fn range<N: Into<Number>>(least: N, most: N) -> ObjectBuilder {

@@ -19,6 +19,7 @@ pub fn endpoints() -> Vec<Endpoint> {
     let selection = object()
         .property("after", text().about("Only ids that sort after this one."))
         .property("limit", range(1, INSTANCES_MAX).about("Most instances."))
+        .property("state", choice(["running", "done", "failed", "cancelled"]))
         .property("stuck", boolean().about("Only those that are stuck."));
     let inherited = || {
         let tenant = label().about("The tenant of its steps.");

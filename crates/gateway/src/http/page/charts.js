@@ -39,7 +39,10 @@ function chart(figure, format = number) {
 async function readHistories(queues, open) {
   const [at, names] = [performance.now(), queues.map(({ name }) => name)];
   for (const name of histories.keys()) if (!names.includes(name)) histories.delete(name);
-  const due = names.filter((name) => name === open || !(at - histories.get(name)?.at < MINUTE_MS));
+  const age = (name) => at - (histories.get(name)?.at ?? -Infinity);
+  const old = names.filter((name) => name !== open && age(name) >= MINUTE_MS);
+  // Each has up to 4 KB, so one reading asks for only a few.
+  const due = [...names.filter((name) => name === open), ...old.slice(0, 8)];
   for (const name of due) histories.set(name, { ...histories.get(name), at });
   await eachOf(due, async (name) => {
     const history = await askFor(["history", name]).catch(() => null);

@@ -27,7 +27,7 @@ function make(tag, attributes = {}, ...children) {
     else element.setAttribute(name, value);
   }
   const shown = tag === "pre" ? asLines : asLine;
-  const present = children.filter((child) => child !== false && child !== undefined);
+  const present = children.filter((child) => ![false, null, undefined].includes(child));
   element.append(...present.map((child) => (child instanceof Node ? child : shown(child))));
   return element;
 }
@@ -64,8 +64,8 @@ function update(element, ...children) {
 }
 
 /** The headings of the columns that have words instead of numbers. */
-const WORDS =
-  "Queue Workflow Instance Process State Job Task Tenant Reason Shard Schedule Times".split(" ");
+const WORDS = `Queue Workflow Instance Process State Job Task Tenant Reason Shard Schedule Times
+  Host Role Version Disk Message`.split(/\s+/);
 
 /** Fills a table. On a narrow screen each row is a card, whose cells repeat their headings. */
 function fill(table, headings, rows, head = (text, kind) => make("th", kind, text)) {

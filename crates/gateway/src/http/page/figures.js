@@ -1,60 +1,5 @@
 // ---- Requests to the server, and its figures ----
 
-/** Reads the format of Prometheus: [{ name, labels, value }]. */
-function parse(text) {
-  const samples = [];
-  for (const line of text.split("\n")) {
-    const found = /^(\w+)(?:\{(.*)\})? (\S+)$/.exec(line);
-    if (!found) continue;
-    const labels = {};
-    for (const [, name, value] of (found[2] ?? "").matchAll(/(\w+)="((?:\\.|[^"\\])*)"/g)) {
-      labels[name] = value.replace(/\\(.)/g, (_, letter) => (letter === "n" ? "\n" : letter));
-    }
-    samples.push({ name: found[1].replace("ringway_", ""), labels, value: Number(found[3]) });
-  }
-  return samples;
-}
-
-/** The figures of each queue or shard: a Map from its name to { metric: value }. */
-function by(label, samples) {
-  const subjects = new Map();
-  for (const { name, labels, value } of samples) {
-    const subject = labels[label];
-    if (subject === undefined || labels.le !== undefined || labels.pid !== undefined) continue;
-    const figures = subjects.get(subject) ?? subjects.set(subject, {}).get(subject);
-    const key = name.replace("queue_", "");
-    figures[key] = (figures[key] ?? 0) + value;
-  }
-  return subjects;
-}
-
-/** How many milliseconds a share of the requests took at most, between two readings. */
-function quantile(share, earlier, later) {
-  const buckets = new Map();
-  for (const [samples, sign] of [
-    [earlier, -1],
-    [later, 1],
-  ]) {
-    for (const { name, labels, value } of samples) {
-      if (name !== "request_duration_seconds_bucket") continue;
-      const bound = labels.le === "+Inf" ? Infinity : Number(labels.le);
-      buckets.set(bound, (buckets.get(bound) ?? 0) + sign * value);
-    }
-  }
-  const sorted = [...buckets].sort(([one], [other]) => one - other);
-  const all = sorted.at(-1)?.[1] ?? 0;
-  if (all <= 0) return null;
-  let [from, passed] = [0, 0];
-  for (const [bound, count] of sorted) {
-    if (count >= share * all) {
-      if (bound === Infinity) return from * 1000;
-      return (from + ((share * all - passed) / (count - passed)) * (bound - from)) * 1000;
-    }
-    [from, passed] = [bound, count];
-  }
-  return null;
-}
-
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
 const number = (value) => short.format(Math.round(value * 10) / 10);
 const bytes = (value) => {
@@ -84,12 +29,15 @@ const counted = (count, one, many = `${one}s`) => `${number(count)} ${count === 
 /** A request fails after this time, so that a server that hangs is not shown as healthy. */
 const PATIENCE_MS = 15_000;
 
+/** A proxy may serve the page under a path of its own. */
+const BASE = location.origin + location.pathname.replace(/\/+$/, "");
+
 async function ask(path, options = {}) {
   const token = sessionStorage.getItem("token");
   const headers = token ? { authorization: `Bearer ${token}` } : {};
   // An action on a large queue may take longer.
   const signal = options.method ? null : AbortSignal.timeout(PATIENCE_MS);
-  const response = await fetch(path, { ...options, headers, signal, cache: "no-store" });
+  const response = await fetch(BASE + path, { ...options, headers, signal, cache: "no-store" });
   const text = await response.text();
   if (response.ok) return text;
   let detail = text;
@@ -126,13 +74,14 @@ function eachOf(items, use) {
 const ofQueue = (name, action, body = {}) =>
   askFor(["queues", name, action], { method: "POST", body: JSON.stringify(body) });
 
-/** The figures of each queue or shard, and how much they have grown a second between readings. */
-function withRates(label, before, now) {
-  const earlier = by(label, before?.samples ?? []);
-  return [...by(label, now.samples)].map(([name, figures]) => {
-    const then = earlier.get(name);
-    const growth = (figure) => Math.max(0, (figures[figure] ?? 0) - (then[figure] ?? 0));
-    const rate = (figure) => (then ? growth(figure) / ((now.at - before.at) / 1000) : 0);
-    return { name, figures, rate, hasRates: Boolean(then) };
+/** Gives each queue or shard a function for the growth of a figure in a second between readings. */
+function withRates(subjects, earlier = [], seconds = 0) {
+  const known = new Map(earlier.map(({ name, figures }) => [name, figures]));
+  return subjects.map((it) => {
+    const then = known.get(it.name);
+    const rate = (figure) => (then ? Math.max(0, it.figures[figure] - then[figure]) / seconds : 0);
+    return { ...it, rate };
   });
 }
+
+const post = (parts, query, body) => askFor(parts, { method: "POST", body }, query);

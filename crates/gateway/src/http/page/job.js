@@ -11,8 +11,8 @@ const PLACES = {
 };
 
 const FINISHED = ["done", "dead", "cancelled", "expired", "removed"];
-/** Jobs of a page. */
-const JOBS = 50;
+/** Jobs of a page, and the queues in which an id is searched. */
+const [JOBS, SEARCHED_QUEUES] = [50, 200];
 
 /** The view of the job with an id, or of the instance if the queue is that of a workflow. */
 const viewOfId = (queue, id) =>
@@ -22,9 +22,10 @@ const viewOfId = (queue, id) =>
 async function showSearch({ id }) {
   const address = location.hash;
   say("Searching …");
-  const samples = await attempt(() => readSamples($("#search").prefix.value.trim()));
-  if (!samples) return;
-  const all = [...by("queue", samples).keys()];
+  const wanted = { search: $("#search").part.value.trim(), limit: SEARCHED_QUEUES };
+  const overview = await attempt(() => askFor(["overview"], {}, wanted));
+  if (!overview) return;
+  const all = (overview.queues ?? []).map(({ name }) => name);
   const [names, found, failed] = [all.filter((name) => !name.endsWith(".dead")), [], []];
   await eachOf(names, async (name) => {
     if (location.hash !== address) return;
@@ -43,7 +44,7 @@ async function showSearch({ id }) {
   const notes = [
     `Found in ${found.length} of ${counted(names.length, "queue")}.`,
     found.length === 0 && "Only queues that track jobs remember finished ones.",
-    all.length >= QUEUES && "To search further queues, list them by their name first.",
+    overview.next_cursor && "To search further queues, list them by their name first.",
     failed.length > 0 && `${counted(failed.length, "queue")} not searched, such as ${failed[0]}`,
   ];
   say(notes.filter(Boolean).join(" "));
@@ -52,15 +53,18 @@ async function showSearch({ id }) {
 }
 
 /** Lists the jobs of a queue. The field `jobs` of the view is their state, or "all". */
-async function showJobs({ queue, jobs: state, tenant = "", cursor = "" }) {
-  const wanted = { state: state === "all" ? "" : state, tenant, cursor, limit: JOBS };
+async function showJobs({ queue, jobs: state, tenant = "", task = "", cursor = "" }) {
+  const wanted = { state: state === "all" ? "" : state, tenant, task, cursor, limit: JOBS };
   const page = await attempt(() => askFor(["job-list", queue], {}, wanted), leaveOnly(queue));
   if (!page) return;
-  const view = { queue, jobs: state, tenant };
-  const choose = (tenant) => (location.hash = addressOf({ ...view, tenant: tenant.trim() }));
-  const form = formOf("Tenant", "Show", choose);
-  $("input", form).value = tenant;
-  showActions(form, button("Refresh", showView), link({ queue }, "Its queue"));
+  const view = { queue, jobs: state, tenant, task };
+  const choose = (field) => (it) => (location.hash = addressOf({ ...view, [field]: it.trim() }));
+  showActions(
+    formOf("Tenant", "Show", choose("tenant"), tenant),
+    formOf("Task", "Show", choose("task"), task),
+    button("Refresh", showView),
+    link({ queue }, "Its queue"),
+  );
   const rows = page.jobs.map((job) => [
     marked(link({ queue, id: job.id }, job.id), job.state !== "done" && job.errors.at(-1)?.error),
     job.state,
@@ -70,12 +74,10 @@ async function showJobs({ queue, jobs: state, tenant = "", cursor = "" }) {
     fromNow(job.ended_ms ?? job.put_ms),
   ]);
   if (page.next_cursor) rows.push([link({ ...view, cursor: page.next_cursor }, "Next jobs")]);
-  const table = make("table", { id: "jobs" });
-  fill(table, ["Job", "State", "Task", "Tenant", "Attempts", "Put or ended"], rows);
   const none = "There is no such job. Only a queue that tracks jobs knows finished ones.";
   $("#content").replaceChildren(
     tabs(view, "jobs", ["all", ...Object.keys(PLACES).slice(0, -1), ...FINISHED]),
-    rows.length ? make("div", { class: "wide" }, table) : make("p", {}, none),
+    tableOf("jobs", ["Job", "State", "Task", "Tenant", "Attempts", "Put or ended"], rows, none),
   );
 }
 

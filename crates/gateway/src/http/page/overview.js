@@ -1,161 +1,138 @@
-// ---- The summary, the queues and the shards ----
+// ---- What needs attention, the summary, the queues, the shards and the members ----
 
-/** Queues that are read at most. */
-const QUEUES = 200;
-/** For how long a queue or a pool is marked after a failure. */
-const FAILING_MS = 60_000;
-const FAILS_FOR_GOOD = "messages fail for good";
-
-let order = { column: "Waiting", ascending: false };
+/** What the list of queues asks of the server. */
+const listing = { sort: "ready", cursor: "" };
 let shownQueues = [];
-/** For each queue: when each of its counters last grew. */
-let growths = new Map();
-/** For each queue whose dead letters move on: the queue that gets them. */
-let letterTargets = new Map();
 
-const lettersOf = (name) => letterTargets.get(name) ?? `${name}.dead`;
-const holdsLetters = (name) => name.endsWith(".dead") || [...letterTargets.values()].includes(name);
+/** The view in which an entry or the state of a queue can be examined. */
+function viewOfCause(cause, queue) {
+  if (cause === "dead_letters") return { queue, failed: "all" };
+  if (cause === "jobs_fail") return { queue, jobs: "retrying" };
+  return cause === "workflow_stuck" ? { workflow: queue.slice(0, -5), stuck: true } : { queue };
+}
 
-function showSummary(before, now) {
-  const shards = withRates("shard", before, now);
+function showAttention({ entries, left_out: more, causes }) {
+  const items = entries.map(({ subject, queue, cause, severity, since_ms, text, ...help }) => {
+    // A time that changed with each reading would undo the selection of a command.
+    const since = since_ms ? ` since ${moment(since_ms - (since_ms % 10_000))}` : "";
+    return make(
+      "li",
+      { class: severity },
+      make("h3", {}, queue ? link(viewOfCause(cause, queue), subject) : subject),
+      make("small", {}, severity + since),
+      make("p", {}, text),
+      make("p", {}, help.remedy, help.command ? ": " : ".", make("code", {}, help.command)),
+    );
+  });
+  const all = Object.entries(causes).map(([cause, count]) => `${number(count)} ${cause}`);
+  if (more > 0) items.push(make("li", {}, `${number(more)} more. In all: ${all.join(", ")}.`));
+  $("#attention").hidden = items.length === 0;
+  update($("#attention ol"), ...items);
+}
+
+function showSummary(shards, hasRates) {
   if (shards.length === 0) return update($("#summary"));
-  const of = (name) => now.samples.find((sample) => sample.name === name)?.value ?? 0;
-  const sum = (name) => shards.reduce((all, { figures }) => all + (figures[name] ?? 0), 0);
+  const sum = (name) => shards.reduce((all, { figures }) => all + figures[name], 0);
   const rate = (name) => shards.reduce((all, shard) => all + shard.rate(name), 0);
-  const [put, delivered] = [rate("messages_put_total"), rate("messages_delivered_total")];
-  const slow = before ? quantile(0.99, before.samples, now.samples) : null;
-  if (before) remember({ put, delivered, slow: slow ?? 0 });
+  const [put, delivered] = [rate("puts"), rate("takes")];
+  const slow = Math.max(...shards.map(slowest));
+  if (hasRates) remember({ put, delivered, slow });
   return update(
     $("#summary"),
     tile("Put", `${number(put)}/s`, ...chart("put")),
     tile("Delivered", `${number(delivered)}/s`, ...chart("delivered")),
-    tile("p99 of requests", milliseconds(slow), ...chart("slow", milliseconds)),
-    tile("Refused", `${number(rate("requests_refused_total"))}/s`),
-    tile("Connections", number(sum("connections"))),
-    tile("Memory", bytes(of("memory_bytes"))),
-    tile("Running for", time(of("uptime_seconds"))),
+    tile("p99 of requests", milliseconds(slow || null), ...chart("slow", milliseconds)),
+    tile("Refused", `${number(rate("refused"))}/s`),
+    tile("Connections", link({ tool: "connections" }, number(sum("connections")))),
+    tile("Memory", bytes(shards[0].figures.memory_bytes)),
+    tile("Running for", time(shards[0].figures.uptime_ms / 1000)),
   );
 }
 
-/** Gives each queue its finding. */
-function judge(queues, now) {
-  const earlier = growths;
-  growths = new Map();
-  const reached = now.samples.filter(({ name }) => name === "queue_limit_reached");
-  const limits = new Map(reached.map(({ labels }) => [labels.queue, labels.limit]));
-  const moves = now.samples.filter(({ name }) => name === "queue_dead_letter_target");
-  letterTargets = new Map(moves.map(({ labels }) => [labels.queue, labels.target]));
-  for (const queue of queues) {
-    const { name, figures, rate } = queue;
-    const grewAt = earlier.get(name) ?? {};
-    for (const figure of Object.keys(figures)) if (rate(figure) > 0) grewAt[figure] = now.at;
-    growths.set(name, grewAt);
-    queue.finding = findingOf(queue, (figure) => now.at - grewAt[figure] < FAILING_MS);
-    queue.limit = LIMITS.find(([option]) => option === limits.get(name))?.[1].toLowerCase();
-  }
-}
+/** The p99 of a shard in milliseconds. It is old if there were no requests since. */
+const slowest = ({ figures, rate }) => (rate("requests") > 0 ? figures.request_p99_ns / 1e6 : 0);
 
-/** What an operator should know about a queue, if there is anything. */
-function findingOf({ name, figures, hasRates }, hasGrown) {
-  const paused = ["", "puts paused", "takes paused", "paused"][figures.paused];
-  if (paused) return paused;
-  if (hasGrown("refused_total")) return "full: refuses messages";
-  if (hasGrown("expired_leases_total")) return "leases run out: consumers are slow";
-  const isOld = figures.ready > 0 && figures.oldest_seconds > 60 && !holdsLetters(name);
-  if (isOld && hasRates && !figures.limited && !hasGrown("delivered_total")) {
-    const hasConsumers = figures.waiting_takes + figures.subscriptions > 0;
-    return hasConsumers ? "stuck" : "no consumer takes messages";
-  }
-  return hasGrown("dead_letters_total") ? FAILS_FOR_GOOD : "";
-}
-
-/** The name of a queue with its finding, and with the limit that holds back its jobs. */
-function nameOfQueue({ name, finding, limit }) {
-  const cell = marked(link({ queue: name }, name), finding && linkedFinding(name, finding));
-  if (limit) cell.append(make("div", {}, make("small", {}, heldBackBy(limit))));
+/** The name of a queue with its state, and with the limit that holds back its jobs. */
+function nameOfQueue(queue) {
+  const cell = marked(link({ queue: queue.name }, queue.name), stateOf(queue));
+  if (queue.limit) cell.append(make("div", {}, make("small", {}, heldBackBy(queue.limit))));
   return cell;
 }
 
-const linkedFinding = (name, finding) =>
-  finding === FAILS_FOR_GOOD ? link({ queue: lettersOf(name) }, finding) : finding;
-const heldBackBy = (limit) => `held back by the limit: ${limit}`;
+const stateOf = ({ name, cause, state }) => Boolean(cause) && link(viewOfCause(cause, name), state);
+const heldBackBy = (limit) =>
+  `held back by the limit: ${LIMITS.find(([option]) => option === limit)?.[1].toLowerCase()}`;
 
-/** The columns of the queues: heading, value to sort by, text. */
+/** The columns of the queues: heading, the server's name of its order, cell. */
 const COLUMNS = [
-  ["Queue", (queue) => queue.name],
-  ["Waiting", (queue) => queue.figures.ready, number],
-  ["Leased", (queue) => queue.figures.leased, number],
-  ["Later", (queue) => queue.figures.delayed + queue.figures.scheduled, number],
-  ["Oldest", (queue) => queue.figures.oldest_seconds, time],
-  ["Put/s", (queue) => queue.rate("put_total"), number],
-  ["Done/s", (queue) => queue.rate("acknowledged_total"), number],
-  ["Size", (queue) => queue.figures.bytes, bytes],
+  ["Queue", "name", nameOfQueue],
+  ["Waiting", "ready", ({ figures }) => number(figures.ready)],
+  ["Leased", "leased", ({ figures }) => number(figures.leased)],
+  ["Later", "later", ({ figures }) => number(figures.delayed + figures.scheduled)],
+  ["Oldest", "oldest", ({ figures }) => time(figures.oldest_age_ms / 1000)],
+  ["Put/s", "puts", ({ rate }) => number(rate("puts"))],
+  ["Done/s", "acks", ({ rate }) => number(rate("acks"))],
+  ["Size", "bytes", ({ figures }) => bytes(figures.live_bytes)],
+  ["Waiting, 1 h", "", ({ name }) => smallBars(name, "waiting")],
+  ["Done, 1 h", "", ({ name }) => smallBars(name, "done")],
 ];
 
 function showQueues(queues) {
   shownQueues = queues;
-  const value = COLUMNS.find(([heading]) => heading === order.column)[1];
-  const compare = (one, other) =>
-    value(one) > value(other) ? 1 : value(one) < value(other) ? -1 : 0;
-  // What needs attention stands first, whatever the order.
-  queues.sort(
-    (one, other) =>
-      Boolean(other.finding) - Boolean(one.finding) ||
-      (order.ascending ? 1 : -1) * compare(one, other) ||
-      (one.name < other.name ? -1 : 1),
-  );
-  const rows = queues.map((queue) => [
-    nameOfQueue(queue),
-    ...COLUMNS.slice(1).map(([, read, format]) => format(read(queue))),
-    smallBars(queue.name, "waiting"),
-    smallBars(queue.name, "done"),
-  ]);
-  const headings = [...COLUMNS.map(([heading]) => heading), "Waiting, 1 h", "Done, 1 h"];
-  fill($("#queues"), headings, rows, sortingHead);
-  const more = queues.length >= QUEUES ? `the first ${QUEUES}: search for others` : "";
-  $("#shown").value = queues.length === 0 ? "There is no such queue." : more;
+  const rows = queues.map((queue) => COLUMNS.map(([, , cell]) => cell(queue)));
+  fill($("#queues"), COLUMNS.map(([heading]) => heading), rows, sortingHead);
+}
+
+/** Sums up the queues that are not listed, and leads to them. */
+function showRest({ queues, rest, next_cursor: next }) {
+  const figures = () => `${number(rest.ready)} waiting, ${number(rest.leased)} leased`;
+  const sum = rest?.queues > 0 ? `${counted(rest.queues, "other queue")}: ${figures()}` : "";
+  $("#shown").value = queues?.length === 0 && !sum ? "There is no such queue." : sum;
+  const turn = (text, cursor) => button(text, () => list({ cursor }), { "data-cursor": cursor });
+  const turns = [listing.cursor && turn("First queues", ""), next && turn("Next queues", next)];
+  update($("#pages"), ...turns.filter(Boolean));
+}
+
+function list(change) {
+  Object.assign(listing, { cursor: "" }, change);
+  void run();
 }
 
 function sortingHead(column, attributes) {
-  if (!COLUMNS.some(([heading]) => heading === column)) return make("th", attributes, column);
-  const isChosen = order.column === column;
-  const sorts = isChosen && { "aria-sort": order.ascending ? "ascending" : "descending" };
-  const sort = () => {
-    order = { column, ascending: isChosen ? !order.ascending : column === "Queue" };
-    showQueues(shownQueues);
-  };
-  return make("th", { ...attributes, ...sorts }, button(column, sort));
-}
-
-/** Names a shard that needs its whole CPU while the others idle, by the rule of `ringway top`. */
-function saturationOf(shards, queues) {
-  const busy = ({ rate }) => rate("busy_seconds_total");
-  const shard = shards.find((it) => busy(it) >= 0.8);
-  const others = shards.filter((it) => it !== shard);
-  if (!shard || others.reduce((sum, it) => sum + busy(it), 0) >= 0.3 * others.length) return [];
-  const ofShard = ({ rate }) => rate("messages_put_total") + rate("messages_delivered_total");
-  const ofOne = ({ rate }) => rate("put_total") + rate("delivered_total");
-  const least = Math.max(ofShard(shard) / 2, ...others.map((it) => ofShard(it) * 1.25));
-  const name = queues.find((it) => ofOne(it) > least)?.name;
-  const options = `--spread ${shards.length} --spread-order per-key`;
-  const remedy = `use more queues, or ringway queue alter ${name} ${options}`;
-  return name
-    ? [`${name} saturates shard ${shard.name} while others idle: ${remedy}`]
-    : [`Shard ${shard.name} is saturated while others idle: spread its busiest queues`];
+  const [, sort] = COLUMNS.find(([heading]) => heading === column);
+  if (!sort) return make("th", attributes, column);
+  const way = listing.sort === sort && { "aria-sort": sort === "name" ? "ascending" : "descending" };
+  return make("th", { ...attributes, ...way }, button(column, () => list({ sort })));
 }
 
 function showShards(shards) {
-  const percent = (share) => `${Math.round(share * 100)} %`;
+  const percent = (ns) => `${Math.round(ns / 1e7)} %`;
+  const bar = (ns) => make("meter", { value: (ns / 1e9).toFixed(2), high: 0.8, optimum: 0 });
   showTable(
     $("#shards"),
-    ["Shard", "Busy", "CPU taken by others", "Requests/s", "Connections", "Longest turn"],
+    ["Shard", "Busy", "CPU taken by others", "Requests/s", "Put/s", "Queues", "Connections", "p99"],
     shards.map(({ name, figures, rate }) => [
       name,
-      percent(rate("busy_seconds_total")),
-      percent(rate("cpu_taken_seconds_total")),
-      number(rate("requests_total")),
-      number(figures.connections),
-      milliseconds(figures.turn_longest_seconds * 1000),
+      make("span", {}, bar(rate("busy_ns")), " ", percent(rate("busy_ns"))),
+      percent(rate("kept_off_ns")),
+      ...[rate("requests"), rate("puts"), figures.queues, figures.connections].map(number),
+      milliseconds(slowest({ figures, rate }) || null),
+    ]),
+  );
+}
+
+function showMembers(members) {
+  const judged = (text, isWell) => make("span", { class: isWell ? "" : "bad" }, text);
+  showTable(
+    $("#members"),
+    ["Host", "Role", "Version", "Disk", "Stored", "Free", "Partitions", "Lag"],
+    members.map((it) => [
+      it.address,
+      judged(it.role, it.role !== "down"),
+      it.version,
+      judged(it.disk, it.disk === "ok"),
+      ...[it.disk_bytes, it.disk_free_bytes].map(bytes),
+      ...[it.partitions, it.lag].map(number),
     ]),
   );
 }

@@ -1,4 +1,4 @@
-// ---- The page: it reads the figures regularly, gives its verdict, and opens views ----
+// ---- The page: it reads the figures regularly, shows the verdict, and opens views ----
 
 /** The pause between two readings, and while the page is not visible. */
 const [EVERY_MS, HIDDEN_EVERY_MS] = [2000, 60_000];
@@ -17,9 +17,11 @@ const currentView = () => Object.fromEntries(new URLSearchParams(location.hash.s
 
 /** Opens the view that the address names, or closes the dialog. */
 function openView() {
-  const { queue, workflow, id, schedule } = currentView();
-  if (!queue && !workflow && !id) return dialog.close();
-  $("#name").textContent = asLine([queue || workflow, id || schedule].filter(Boolean).join(": "));
+  const { queue, workflow, id, schedule, tool } = currentView();
+  if (!queue && !workflow && !id && !tool) return dialog.close();
+  const heading = tool && (tool === "connections" ? "Connections" : "Definitions");
+  const title = [queue || workflow, id || schedule || heading];
+  $("#name").textContent = asLine(title.filter(Boolean).join(": "));
   // The buttons still belong to the view that was shown before.
   for (const part of ["#finding", "#figures", "#actions", "#outcome", "#content"]) {
     $(part).replaceChildren();
@@ -31,7 +33,9 @@ function openView() {
 
 async function showView() {
   const view = currentView();
-  if (view.queue && view.jobs) await showJobs(view);
+  if (view.tool) await (view.tool === "connections" ? showConnections : showDefinitions)(view);
+  else if (view.queue && view.failed) await showFailures(view);
+  else if (view.queue && view.jobs) await showJobs(view);
   else if (view.queue) await (view.id ? showJob : view.schedule ? showSchedule : showQueue)(view);
   else if (view.workflow) await (view.id ? showInstance : showInstances)(view);
   else if (view.id) await showSearch(view);
@@ -54,74 +58,51 @@ function acting(request, inWords = () => "Done.") {
   };
 }
 
-/** Reads the metrics, with those of the open queue even if the list lacks it. */
-async function readSamples(prefix) {
-  const read = async (prefix) =>
-    parse(await ask(`/metrics?${new URLSearchParams({ queues: QUEUES, prefix })}`));
-  const [samples, { queue }] = [await read(prefix), currentView()];
-  const isItsOwn = ({ labels }) => labels.queue === queue;
-  if (!queue || samples.some(isItsOwn)) return samples;
-  return samples.concat((await read(queue).catch(() => [])).filter(isItsOwn));
+/** Reads the overview, with the open queue even if the list lacks it. */
+async function readOverview() {
+  const wanted = { ...listing, search: $("#search").part.value.trim() };
+  const [all, { queue }] = [await askFor(["overview"], {}, wanted), currentView()];
+  if (queue && all.queues?.every(({ name }) => name !== queue)) {
+    const { queues = [] } = await askFor(["overview"], {}, { prefix: queue, sort: "name" });
+    all.queues.push(...queues.filter(({ name }) => name === queue));
+  }
+  return all;
 }
 
-/** Shows new figures, and the verdict on them. */
+/** Shows new figures, and the server's verdict. */
 async function refresh() {
-  const [prefix, reading] = [$("#search").prefix.value.trim(), ++readings];
-  const now = { samples: await readSamples(prefix), at: performance.now() };
+  const reading = ++readings;
+  const [all, at] = [await readOverview(), performance.now()];
   if (reading !== readings) return;
-  const queues = withRates("queue", before, now);
-  judge(queues, now);
-  if (reading !== readings) return;
-  showSummary(before, now);
-  showQueuesAndOpenOne(queues);
-  const shards = withRates("shard", before, now);
+  tell(all.summary, all.status.verdict === "healthy" ? "good" : "bad");
+  showAttention(all.status);
+  showMembers(all.members);
+  const seconds = (at - before?.at) / 1000;
+  const numbered = (all.shards ?? []).map((figures, name) => ({ name, figures }));
+  const queues = withRates(all.queues ?? [], before?.queues, seconds);
+  const shards = withRates(numbered, before?.shards, seconds);
+  showSummary(shards, Boolean(before));
   showShards(shards);
-  before = now;
+  showQueuesAndOpenOne(queues);
+  showRest(all);
+  before = { at, queues, shards };
+  // Further requests would wait for a server that does not serve.
+  if (!all.queues) return;
+  showPools(all.pools);
   void readHistories(queues, currentView().queue).then(() => showQueuesAndOpenOne(shownQueues));
-  const unready = await ask("/readyz").then(
-    () => "",
-    (error) => error.message,
-  );
-  const trouble = unready || troubleOf(now.samples);
-  // The next requests may wait for the disk that is the trouble.
-  if (trouble) tell(trouble, "bad");
-  const counts = [
-    [queues.filter((it) => it.finding).length, "queue needs attention", "queues need attention"],
-    [await showDeadLetters(queues), "dead letter"],
-    [await showSchedules(prefix), "schedule is refused", "schedules are refused"],
-    [await showWorkflows(queues), "stuck instance"],
-    [await showPools(now), "pool fails", "pools fail"],
-  ];
-  if (trouble || reading !== readings) return;
-  const findings = counts.filter(([count]) => count > 0).map((words) => counted(...words));
-  findings.push(...saturationOf(shards, queues));
-  const isPart = prefix || queues.length >= QUEUES || schedules?.cursor;
-  const scope = isPart ? " (of the queues and schedules shown)" : "";
-  tell((findings.join(", ") || "Healthy") + scope, findings.length ? "bad" : "good");
+  await Promise.all([showSchedules(all.with_schedules), showWorkflows(all.with_workflows)]);
 }
 
 function showQueuesAndOpenOne(queues) {
   showQueues(queues);
-  const { queue, id, schedule, jobs } = currentView();
-  if (queue && !id && !schedule && !jobs) showQueueFigures(queue);
+  const { queue, id, schedule, jobs, failed, tool } = currentView();
+  if (queue && !(id || schedule || jobs || failed || tool)) showQueueFigures(queue);
 }
 
 function tell(text, kind) {
   const state = $("#state");
   if (state.textContent !== asLine(text)) state.textContent = asLine(text);
   state.className = kind;
-}
-
-/** What is wrong with a server that is ready, if there is anything. */
-function troubleOf(samples) {
-  const has = (name, value) => samples.find((it) => it.name === name && it.value === value);
-  if (has("disk_full", 1)) return "The disk is full: puts are refused.";
-  if (has("scrape_complete", 0)) return "The queues do not answer: check the disk.";
-  if (samples.some((it) => it.name === "absent_groups" && it.value > 0)) {
-    return "Some queues are not served, and not shown: see `ringway cluster ls`.";
-  }
-  const failed = has("member_reachable", 0) ?? has("member_disk_ok", 0);
-  return failed ? `${failed.labels.member} is down, or its disk is full or stalled.` : "";
 }
 
 /** Reads all figures, and again after a pause. */
@@ -150,7 +131,7 @@ $("#login").addEventListener("submit", (event) => {
   void run();
 });
 $("#search").addEventListener("submit", (event) => event.preventDefault());
-$("#search").addEventListener("input", () => void run());
+$("#search").addEventListener("input", () => list({}));
 $("#find").addEventListener("submit", (event) => {
   event.preventDefault();
   location.hash = addressOf({ id: event.target.job.value });

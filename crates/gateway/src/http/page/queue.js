@@ -17,7 +17,7 @@ async function showQueue(view) {
     () => ofQueue(name, "redrive"),
     ({ moved, refused }) => `${moved} returned, ${refused} refused.`,
   );
-  const hasDead = shownQueues.some((it) => it.name === `${name}.dead` && it.figures.messages > 0);
+  const hasDead = shownQueues.some((it) => it.name === name && it.cause === "dead_letters");
   const hasJobs = !/\.(dead|flow)$/.test(name) && queue.parts < 2;
   showActions(
     button(puts ? "Resume puts" : "Pause puts", alter({ puts_paused: !puts })),
@@ -26,6 +26,8 @@ async function showQueue(view) {
     button("Empty …", () => confirmPurge(name)),
     button("Refresh", showView),
     hasJobs && link({ queue: name, jobs: "all" }, "Its jobs"),
+    link({ queue: name, failed: "all" }, "Its failed jobs"),
+    link({ tool: "connections", queue: name }, "Its consumers"),
     hasDead && link({ queue: `${name}.dead` }, "Its dead letters"),
   );
   const groups = queue.groups.map(({ group }) => group);
@@ -45,8 +47,31 @@ async function showQueue(view) {
   const target = ofBase.dead_letters;
   const moved = target && make("p", {}, "Dead letters go to ", link({ queue: target }, target));
   if (moved) choices.unshift(moved);
-  const messages = await attempt(() => messagesOf(wanted, view.cursor));
+  choices.unshift(definitionOf(name), testMessageFor(name));
+  // A user who only watches still sees the rest.
+  const refusal = (error) => make("p", {}, `Messages are not shown: ${error.message}`);
+  const messages = await attempt(() => messagesOf(wanted, view.cursor).catch(refusal));
   if (messages) $("#content").replaceChildren(...choices, messages);
+}
+
+/** The options and bindings of a queue, which are read when they are unfolded. */
+function definitionOf(queue) {
+  const text = make("pre", { tabindex: "0" });
+  const ontoggle = async () => {
+    const it = await attempt(() => askFor(["definition"], {}, { queue }));
+    const options = Object.entries(it?.options ?? {}).filter(([, value]) => value);
+    const bindings = (it?.bindings ?? []).map((pattern) => ["bound to", pattern]);
+    text.textContent = [...bindings, ...options].map((it) => asLine(it.join(": "))).join("\n");
+  };
+  const title = make("summary", {}, "Options and bindings");
+  return make("details", { id: "definition", ontoggle }, title, text);
+}
+
+function testMessageFor(queue) {
+  const put = (payload) => post(["queues", queue, "messages"], null, new Blob([payload]));
+  const told = (it) => `It was put as No. ${it.first_sequence_text}.`;
+  const form = formOf("Payload", "Put", (payload) => acting(() => put(payload), told)());
+  return make("details", { id: "test" }, make("summary", {}, "Put a test message"), form);
 }
 
 /** Links to the views that differ from this one in one field. */
@@ -60,15 +85,15 @@ function tabs(view, field, values) {
 
 function showQueueFigures(name) {
   const queue = shownQueues.find((queue) => queue.name === name);
-  update($("#finding"), make("span", {}, linkedFinding(name, queue?.finding ?? "")));
+  update($("#finding"), make("span", {}, queue && stateOf(queue)));
   if (!queue) return update($("#figures"));
   const { figures, rate, limit } = queue;
   const held = limit && make("small", {}, heldBackBy(limit));
   return update(
     $("#figures"),
     tile("Waiting", number(figures.ready), held, ...bars(name, "waiting")),
-    tile("Put", `${number(rate("put_total"))}/s`, ...bars(name, "put")),
-    tile("Done", `${number(rate("acknowledged_total"))}/s`, ...bars(name, "done")),
+    tile("Put", `${number(rate("puts"))}/s`, ...bars(name, "put")),
+    tile("Done", `${number(rate("acks"))}/s`, ...bars(name, "done")),
   );
 }
 

@@ -1,9 +1,7 @@
 // ---- The schedules of all queues, and one schedule ----
 
-/** Pages of schedules that are read, and schedules that are listed. */
-const [SCHEDULE_PAGES, SCHEDULES] = [8, 50];
-/** The pause between two readings of the schedules, each of which asks all partitions. */
-const SCHEDULES_EVERY_MS = 10_000;
+/** Schedules that are listed, and the pause between two readings of them. */
+const [SCHEDULES, SCHEDULES_EVERY_MS] = [50, 10_000];
 
 /** The last reading, or null if the next one is due. */
 let schedules = null;
@@ -14,22 +12,24 @@ const findingOfSchedule = ({ paused, refused, last }) =>
 
 const timesOf = ({ cron, zone = "UTC" }) => `${cron} (${zone})`;
 
-async function readSchedules() {
-  const reading = { at: performance.now(), all: [], cursor: "" };
-  for (let pages = 0; pages < SCHEDULE_PAGES && reading.cursor !== null; pages++) {
-    const page = await askFor(["schedules"], {}, { cursor: reading.cursor });
+async function readSchedules(queues) {
+  const reading = { at: performance.now(), queues: queues.join(), all: [], isCut: false };
+  for (const queue of queues) {
+    if (reading.all.length > SCHEDULES) break;
+    const page = await askFor(["schedules", queue]);
     reading.all.push(...page.schedules);
-    reading.cursor = page.next_cursor;
+    reading.isCut ||= Boolean(page.next_cursor);
   }
   return reading;
 }
 
-/** Lists the schedules of the queues with a prefix. Returns the number of refused ones. */
-async function showSchedules(prefix) {
-  if (!schedules || performance.now() - schedules.at > SCHEDULES_EVERY_MS) {
-    schedules = await readSchedules().catch(() => schedules);
+/** Lists the schedules of the first queues that have any. */
+async function showSchedules({ count, first }) {
+  const isOld = performance.now() - schedules?.at > SCHEDULES_EVERY_MS;
+  if (isOld || schedules?.queues !== first.join()) {
+    schedules = await readSchedules(first).catch(() => schedules);
   }
-  const all = (schedules?.all ?? []).filter(({ queue }) => queue.startsWith(prefix));
+  const all = schedules?.all ?? [];
   const key = (it) => `${findingOfSchedule(it) ? 0 : 1} ${it.rule.name} ${it.queue}`;
   all.sort((one, other) => (key(one) < key(other) ? -1 : 1));
   const rows = all.slice(0, SCHEDULES).map((schedule) => {
@@ -42,9 +42,9 @@ async function showSchedules(prefix) {
       last ? link(viewOfId(queue, last.id), fromNow(last.at_ms)) : "never",
     ];
   });
-  if (all.length > SCHEDULES || schedules?.cursor) rows.push(["`ringway schedule ls` lists more."]);
+  const isCut = all.length > SCHEDULES || schedules?.isCut || count > first.length;
+  if (isCut) rows.push(["`ringway schedule ls` lists more."]);
   showTable($("#schedules"), ["Schedule", "Queue", "Times", "Next run", "Last run"], rows);
-  return all.filter(findingOfSchedule).length;
 }
 
 async function showSchedule({ queue, schedule: name }) {

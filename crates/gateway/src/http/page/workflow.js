@@ -5,8 +5,8 @@ const INSTANCES = 50;
 /** The pixels of a step in the graph, and those between two steps. */
 const [STEP_WIDTH, STEP_HEIGHT, GAP_ACROSS, GAP_DOWN] = [148, 52, 14, 30];
 
-async function showInstances({ workflow, after = "", stuck = "false" }) {
-  const wanted = { after, stuck, limit: INSTANCES };
+async function showInstances({ workflow, after = "", stuck = "false", state = "all" }) {
+  const wanted = { after, stuck, state: state === "all" ? "" : state, limit: INSTANCES };
   const page = await attempt(() => askFor(["workflows", workflow, "instances"], {}, wanted));
   if (!page) return;
   const counts = Object.entries(page.counts).map(([state, count]) => tile(state, number(count)));
@@ -22,15 +22,17 @@ async function showInstances({ workflow, after = "", stuck = "false" }) {
     moment(started_ms),
   ]);
   const last = page.instances.at(-1)?.id;
-  if (page.more && last) rows.push([link({ workflow, stuck, after: last }, "Next instances")]);
-  const table = make("table");
-  fill(table, ["Instance", "State", "Started"], rows);
-  $("#content").replaceChildren(make("div", { class: "wide" }, table));
+  const view = { workflow, stuck, state };
+  if (page.more && last) rows.push([link({ ...view, after: last }, "Next instances")]);
+  $("#content").replaceChildren(
+    tabs(view, "state", ["all", "running", "done", "failed", "cancelled"]),
+    tableOf("instances", ["Instance", "State", "Started"], rows, "There is no such instance."),
+  );
 }
 
 /** A field with a button. */
-function formOf(label, verb, use) {
-  const input = make("input", { autocomplete: "off", spellcheck: "false" });
+function formOf(label, verb, use, value = "") {
+  const input = make("input", { value, autocomplete: "off", spellcheck: "false" });
   const onsubmit = (event) => {
     event.preventDefault();
     use(input.value);

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ringway_jobs::moves::{DeadJob, Filter, FormerName, Portion, Spans};
+use ringway_jobs::survey::FAILURE_GROUP;
 use ringway_protocol::request::{HeaderFilter, Take};
 use ringway_protocol::{GroupId, QueueId, Record, Rejection, record};
 
@@ -16,6 +17,7 @@ use crate::limits::MOVES_LOOKED_AT_MAX;
 use crate::log::cache::COLD;
 use crate::log::changes::Change;
 use crate::log::dead_letter::{Death, deaths};
+use crate::log::failure_kind::FailureKind;
 use crate::log::logs::priority_of;
 use crate::log::piece::Piece;
 use crate::log::segment::NO_KEY;
@@ -309,6 +311,7 @@ fn is_selected(filter: &Filter, sequence: u64, record: &Record<'_>) -> bool {
         HeaderFilter::OWN_SEQUENCE => {
             str::from_utf8(value).is_ok_and(|it| it.parse() == Ok(sequence))
         }
+        FAILURE_GROUP => FailureKind::of(record).group().as_bytes() == value,
         _ => record.headers().any(|header| header == (name, value)),
     };
     let is_wanted = |death: Death<'_>| {

@@ -4,6 +4,7 @@
 //! `Segments::note_room` for the queue. The held puts are then tried again in the order of their
 //! arrival. Later puts do not overtake held ones.
 
+use ringway_jobs::attention::Cause;
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, FullPolicy, QueueId, Records, Rejection};
 
@@ -47,6 +48,9 @@ impl Store {
         if matches!(why.code, Code::QueueFull | Code::TooLarge) {
             let queue = self.catalog.get_mut(put.queue)?;
             queue.counters.refused += u64::from(put.records.count());
+        }
+        if why.code == Code::QueueFull {
+            self.catalog.note(put.queue, Cause::QueueFull, now);
         }
         self.abandon_named(put.records);
         Err(why)
@@ -101,6 +105,7 @@ impl Store {
         let queue = self.waits[slot].queue;
         self.end_held_put(slot);
         self.waits.give_answer(slot, Err(NO_ROOM_IN_TIME));
+        self.catalog.note(self.catalog.at(queue).id, Cause::QueueFull, self.segments.changes.now);
         self.segments.note_room(queue);
     }
 

@@ -1,0 +1,121 @@
+//! The rules by which hosts, their disks and their certificates need attention.
+
+use crate::cluster::Survey;
+use crate::resources::Resources;
+use ringway_jobs::attention::{Cause, Entry};
+use ringway_proto::{ClusterMember, ClusterStatus};
+
+/// A disk is almost full with less than a tenth free, and less than these bytes.
+const AMPLE_BYTES: u64 = 20 << 30;
+/// A certificate expires soon with less than a fifth of its lifetime left, and these seconds.
+const AMPLE_SECONDS: i64 = 14 * 86_400;
+
+/// Returns the entries of a server, or of all members of its cluster, without their times.
+pub fn of(own: Resources, survey: Option<&Survey>, now_ms: u64) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    survey.iter().for_each(|survey| of_cluster(&survey.status, &mut entries));
+    let members = survey.iter().flat_map(|it| it.status.members.iter().zip(&it.resources));
+    for (member, resources) in members.filter(|(member, _)| member.reachable) {
+        of_resources(&format!("host {}", member.address), resources, now_ms, &mut entries);
+    }
+    if survey.is_none_or(|survey| survey.status.members.is_empty()) {
+        of_resources("server", &own, now_ms, &mut entries);
+    }
+    entries
+}
+
+fn of_resources(host: &str, it: &Resources, now_ms: u64, entries: &mut Vec<Entry>) {
+    if it.disk_free_bytes < AMPLE_BYTES.min(it.disk_size_bytes / 10) {
+        let (free, size) = (it.disk_free_bytes >> 20, it.disk_size_bytes >> 20);
+        let text = format!("The disk of the {host} has {free} of {size} MiB free.");
+        let remedy = "Enlarge it, or let consumers empty the largest queues. This shows them";
+        entries.push(Entry::new(Cause::DiskLow, host, &text, remedy).run("usage --by disk"));
+    }
+    let left_s = it.valid_until_s - (now_ms / 1_000) as i64;
+    if it.valid_until_s != 0 && left_s < AMPLE_SECONDS.min((it.valid_until_s - it.valid_from_s) / 5)
+    {
+        let when = if left_s < 0 {
+            "has expired".into()
+        } else {
+            format!("expires in {} hours", left_s / 3_600)
+        };
+        let remedy =
+            "Replace the files of --cert and --key. The server reads them without a restart";
+        entries.push(Entry::new(
+            Cause::Certificate,
+            host,
+            &format!("The certificate of the {host} {when}."),
+            remedy,
+        ));
+    }
+}
+
+/// Adds the entries of a cluster, as one of its hosts sees it.
+pub fn of_cluster(status: &ClusterStatus, entries: &mut Vec<Entry>) {
+    let runbook = "Follow the runbook in docs/cluster.md. This shows the members";
+    if !status.problem.is_empty() {
+        let text = format!("The queues are not served: {}.", status.problem);
+        entries.push(
+            Entry::new(Cause::NotServing, &format!("host {}", status.host), &text, runbook)
+                .run("cluster ls"),
+        );
+    }
+    for absent in &status.absent_groups {
+        let text = format!("Some queues are not shown: {}.", absent.reason);
+        let remedy = "Start one of these hosts. If they are lost, \
+            see \"A group without a majority\" in docs/cluster.md";
+        entries.push(Entry::new(
+            Cause::GroupAbsent,
+            &format!("Raft group {}", absent.group),
+            &text,
+            remedy,
+        ));
+    }
+    // The lost directory of a host that replaces itself is listed too.
+    let is_up =
+        |address: &String| status.members.iter().any(|it| it.reachable && it.address == *address);
+    for member in status.members.iter().filter(|it| it.reachable || !is_up(&it.address)) {
+        of_member(member, entries);
+    }
+}
+
+fn of_member(member: &ClusterMember, entries: &mut Vec<Entry>) {
+    let (address, host) = (&member.address, format!("host {}", member.address));
+    let entry = |cause, text: String, remedy| Entry::new(cause, &host, &text, remedy);
+    if member.sick {
+        let text =
+            format!("The {host} fails again and again; the last time, {}.", member.last_failure);
+        entries.push(entry(
+            Cause::HostSick,
+            text,
+            "Look for the cause in its log, its memory and its CPU limit",
+        ));
+    }
+    if !member.reachable {
+        let remedy = "Start it again. Only if it is lost for good, remove it";
+        let down = entry(Cause::HostDown, format!("The {host} is down or out of reach."), remedy);
+        return entries.push(down.run(&format!("cluster leave {address}")));
+    }
+    if member.disk != "ok" {
+        let remedy = if member.disk == "full" {
+            "Enlarge it, or remove other files from it"
+        } else {
+            "Check that disk, and follow the runbook in docs/cluster.md"
+        };
+        entries.push(entry(
+            Cause::HostDisk,
+            format!("The disk of the {host} is {}.", member.disk),
+            remedy,
+        ));
+    }
+    for from in &member.unheard {
+        let text = format!("Messages of {from} do not reach {address}, although both are up.");
+        let remedy = "Check the routes and the firewall between them";
+        entries.push(Entry::new(
+            Cause::LinkBroken,
+            &format!("link from {from} to {address}"),
+            &text,
+            remedy,
+        ));
+    }
+}

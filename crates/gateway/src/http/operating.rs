@@ -1,0 +1,143 @@
+//! The requests of operators: status, connections, failed jobs and definitions.
+
+use super::fields::whole;
+use super::jobs::{options, required};
+use super::json::{self, object};
+use super::problem::Problem;
+use super::{overview, text};
+use crate::queues::{Queues, Refused};
+use crate::response::Body;
+use ::http::{Method, Response, StatusCode};
+use ringway_operator::{connections, definitions, failures};
+use ringway_protocol::Permission;
+
+/// The rows of a list, unless the request says another number, and at most.
+const ROWS: u32 = 100;
+pub const ROWS_MAX: u32 = 1_000;
+/// The queues of an export, and the bytes of a file. A shard reads that in one turn.
+const EXPORTED_MAX: usize = 1_000;
+pub const FILE_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Action {
+    Status,
+    Overview,
+    Connections,
+    Close,
+    Failures,
+    Retry,
+    Delete,
+    Definition,
+    Export,
+    Preview,
+    Apply,
+}
+
+/// Each path, and whether its method is POST instead of GET.
+const ROUTES: [(&str, bool, Action); 11] = [
+    ("/v1/status", false, Action::Status),
+    ("/v1/overview", false, Action::Overview),
+    ("/v1/connections", false, Action::Connections),
+    ("/v1/connections/close", true, Action::Close),
+    ("/v1/failures", false, Action::Failures),
+    ("/v1/failures/retry", true, Action::Retry),
+    ("/v1/failures/delete", true, Action::Delete),
+    ("/v1/definition", false, Action::Definition),
+    ("/v1/definitions", false, Action::Export),
+    ("/v1/definitions/preview", true, Action::Preview),
+    ("/v1/definitions/apply", true, Action::Apply),
+];
+
+/// Returns the action of a request if its path has that method, and the methods of the path.
+pub fn route(method: &Method, path: &str) -> Option<(Option<Action>, &'static str)> {
+    let &(_, is_post, action) = ROUTES.iter().find(|route| route.0 == path)?;
+    let fits =
+        if is_post { method == Method::POST } else { [Method::GET, Method::HEAD].contains(method) };
+    Some((fits.then_some(action), if is_post { "POST, OPTIONS" } else { "GET, HEAD, OPTIONS" }))
+}
+
+pub async fn respond(
+    queues: &Queues,
+    action: Action,
+    query: &str,
+    body: &[u8],
+) -> Result<Response<Body>, Problem> {
+    let only = |name| options(query, [name]).and_then(|[value]| required(name, value));
+    let limit_of = |text| number("limit", text, ROWS_MAX).map(|it| it.unwrap_or(ROWS) as usize);
+    let selection = || {
+        serde_json::from_str(&text::decode(body)?)
+            .map_err(|why| Problem::wrong(format!("the body: {why}")))
+    };
+    let ok = StatusCode::OK;
+    if matches!(action, Action::Status | Action::Preview | Action::Apply) {
+        options(query, [])?;
+    }
+    Ok(match action {
+        Action::Status => json::response(ok, &overview::status(queues).await),
+        Action::Overview => json::response(ok, &overview::document(queues, query).await?),
+        Action::Connections => {
+            let [queue, search, skip, limit] =
+                options(query, ["queue", "search", "skip", "limit"])?;
+            let [queue, search] = [queue, search].map(Option::unwrap_or_default);
+            let skip = number("skip", skip, u32::MAX)?.unwrap_or(0) as usize;
+            let wanted = connections::Wanted { queue, search, skip, limit: limit_of(limit)? };
+            json::response(ok, &connections::list(queues, &wanted).await?)
+        }
+        Action::Close => {
+            let address = only("address")?;
+            connections::close(queues, &address).await?;
+            object!(ok, closed: address)
+        }
+        Action::Failures => {
+            let [queue, group, limit] = options(query, ["queue", "group", "limit"])?;
+            let (queue, group) = (required("queue", queue)?, group.filter(|it| !it.is_empty()));
+            json::response(
+                ok,
+                &failures::list(queues, &queue, group.as_deref(), limit_of(limit)?).await?,
+            )
+        }
+        Action::Retry => {
+            json::response(ok, &failures::retry(queues, &only("queue")?, &selection()?).await?)
+        }
+        Action::Delete => {
+            json::response(ok, &failures::delete(queues, &only("queue")?, &selection()?).await?)
+        }
+        Action::Definition => json::response(ok, &definition(queues, &only("queue")?).await?),
+        Action::Export => {
+            let [prefix] = options(query, ["prefix"])?.map(Option::unwrap_or_default);
+            let file = definitions::export(queues, &prefix, EXPORTED_MAX).await?;
+            json::of_type("application/toml", ok, Body::new(file))
+        }
+        Action::Preview | Action::Apply => {
+            let changes = definitions::plan(queues, &text::decode(body)?).await?;
+            for (done, change) in changes.iter().enumerate().filter(|_| action == Action::Apply) {
+                change.apply(queues).await.map_err(|Refused { code, sentence }| {
+                    Refused::new(
+                        code,
+                        format!("after {done} changes, cannot {}: {sentence}", change.text),
+                    )
+                })?;
+            }
+            object!(ok, changes: Vec::from_iter(changes.iter().map(|change| &change.text)))
+        }
+    })
+}
+
+/// Returns the definition of a queue. Only users who operate the server may list bindings.
+async fn definition(queues: &Queues, name: &str) -> Result<definitions::Queue, Refused> {
+    let read = async |id| {
+        let mut bindings = match queues.session.may(Permission::Operate, "") {
+            true => definitions::bindings(queues).await?,
+            false => Default::default(),
+        };
+        definitions::read(queues, name, id, &mut bindings).await
+    };
+    queues.on_existing(name, read).await
+}
+
+/// Reads a number of a query, if it is there.
+pub fn number(name: &str, text: Option<String>, most: u32) -> Result<Option<u32>, Problem> {
+    let read = |text: String| whole(&text).filter(|it| *it <= most.into()).map(|it| it as u32);
+    text.map(|it| read(it).ok_or_else(|| Problem::wrong(format!("'{name}' is 0 to {most}"))))
+        .transpose()
+}

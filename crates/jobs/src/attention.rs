@@ -1,0 +1,161 @@
+//! The entries of the list of what needs an operator's attention.
+
+use serde::{Deserialize, Serialize};
+
+macro_rules! causes {
+    ($($cause:ident, $name:literal, $severity:ident, $label:literal;)*) => {
+        /// Why something needs attention. A cause stands before those that can follow from it.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+        #[non_exhaustive]
+        pub enum Cause {
+            $(#[doc = $label] #[serde(rename = $name)] $cause,)*
+            /// A cause of a later version.
+            #[serde(other, rename = "other")]
+            Other,
+        }
+
+        impl Cause {
+            /// All causes of this version.
+            pub const ALL: &[Self] = &[$(Self::$cause),*];
+
+            fn row(self) -> (&'static str, Severity, &'static str) {
+                match self {
+                    $(Self::$cause => ($name, Severity::$severity, $label),)*
+                    Self::Other => ("other", Severity::Warning, "needs attention"),
+                }
+            }
+        }
+    };
+}
+
+causes! {
+    HostDown, "host_down", Critical, "down";
+    NotServing, "not_serving", Critical, "not serving";
+    GroupAbsent, "group_absent", Critical, "not served";
+    DiskDamaged, "disk_damaged", Critical, "damaged";
+    DiskFull, "disk_full", Critical, "disk full";
+    HostDisk, "host_disk", Critical, "bad disk";
+    MemoryShort, "memory_short", Critical, "short of memory";
+    ConnectionsRefused, "connections_refused", Critical, "too many connections";
+    WorkersFail, "workers_fail", Critical, "workers fail";
+    Stuck, "stuck", Critical, "stuck";
+    QueueFull, "queue_full", Critical, "full";
+    HostSick, "host_sick", Warning, "sick";
+    LinkBroken, "link_broken", Warning, "broken link";
+    DiskLow, "disk_low", Warning, "disk almost full";
+    Certificate, "certificate", Warning, "certificate expires";
+    QuotaExceeded, "quota_exceeded", Warning, "quota exceeded";
+    HotShard, "hot_shard", Warning, "saturates its shard";
+    ShardsBusy, "shards_busy", Warning, "busy";
+    CpuTaken, "cpu_taken", Warning, "CPU taken";
+    WorkflowStuck, "workflow_stuck", Warning, "instances stuck";
+    ScheduleRefused, "schedule_refused", Warning, "schedule refused";
+    MessagesExpire, "messages_expire", Warning, "messages expire";
+    LeasesExpire, "leases_expire", Warning, "slow";
+    DeadLetters, "dead_letters", Warning, "failing";
+    JobsFail, "jobs_fail", Warning, "jobs fail";
+    Paused, "paused", Warning, "paused";
+}
+
+impl Cause {
+    /// Returns its name in JSON and in metrics.
+    pub fn name(self) -> &'static str {
+        self.row().0
+    }
+
+    /// Returns how urgent it is.
+    pub fn severity(self) -> Severity {
+        self.row().1
+    }
+
+    /// Returns a few words for the row of a table.
+    pub fn label(self) -> &'static str {
+        self.row().2
+    }
+}
+
+/// How urgent an entry is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Work has stopped or is refused, or a replica is missing.
+    Critical,
+    /// Work continues.
+    Warning,
+}
+
+impl Severity {
+    /// Returns its name in JSON and in metrics.
+    pub fn name(self) -> &'static str {
+        if self == Self::Critical { "critical" } else { "warning" }
+    }
+}
+
+/// One thing that needs attention. Its texts can quote users.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Entry {
+    /// What it is about, such as `queue orders` or `shard 3`.
+    pub subject: String,
+    /// The rule that has found it.
+    pub cause: Cause,
+    /// That of its cause.
+    pub severity: Severity,
+    /// When the server first saw it, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// A sentence with the facts.
+    pub text: String,
+    /// What to do.
+    pub remedy: String,
+    /// The command line to which the remedy refers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// The queue that it concerns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
+}
+
+impl Entry {
+    /// Creates an entry without a time.
+    pub fn new(cause: Cause, subject: &str, text: &str, remedy: &str) -> Self {
+        let [subject, text, remedy] = [subject, text, remedy].map(str::to_owned);
+        let (severity, command, queue) = (cause.severity(), None, None);
+        Self { subject, cause, severity, since_ms: 0, text, remedy, command, queue }
+    }
+
+    /// Adds the arguments of `ringway` that carry out the remedy.
+    pub fn run(self, arguments: &str) -> Self {
+        Self { command: Some(format!("ringway {arguments}")), ..self }
+    }
+
+    /// Sets its start.
+    pub fn since(self, since_ms: u64) -> Self {
+        Self { since_ms, ..self }
+    }
+}
+
+/// Returns a text of a user as one word of a shell.
+pub fn quoted(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:@".contains(&byte);
+    match text.bytes().all(is_plain) && !text.is_empty() {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+/// Returns true if the report of a pool shows that none of its workers can start.
+pub fn is_broken_pool(report: &str) -> bool {
+    #[derive(Deserialize)]
+    struct Pool {
+        workers: Vec<Worker>,
+    }
+    #[derive(Deserialize)]
+    struct Worker {
+        state: String,
+        restarts: u64,
+    }
+    let fails = |it: &Worker| it.state == "pausing" || it.state == "starting" && it.restarts > 0;
+    (report.contains("pausing") || report.contains("starting"))
+        && serde_json::from_str(report)
+            .is_ok_and(|Pool { workers }| !workers.is_empty() && workers.iter().all(fails))
+}
