@@ -104,6 +104,11 @@ pauses: ## how long a split cluster pauses beside a failing host: make pauses AR
 	cargo build --release --quiet --package ringway
 	@PYTHONPATH=clients/python/src bench/pauses.py $(TARGET)/release/ringway $(ARGS)
 
+.PHONY: overview
+overview: ## what an open web page costs a server with 100,000 queues
+	cargo build --release --quiet --package ringway
+	@bench/overview.py $(TARGET)/release/ringway $(ARGS)
+
 .PHONY: versions
 versions: ## CPU time of messages and starts beside another build: make versions ARGS=old/ringway
 	cargo build --release --quiet --package ringway

@@ -21,7 +21,7 @@ PATH=$environment/bin:$PATH
 pip install --quiet --disable-pip-version-check "clients/python[test]"
 
 cd clients/python
-scripts=(../../bench/{ageing,application,shapes,fast_paths,pauses,tasks,versions}.py)
+scripts=(../../bench/{ageing,application,shapes,fast_paths,overview,pauses,tasks,versions}.py)
 scripts+=(../../scripts/sandbox.py)
 example=../../deploy/balancer/shop.py tests=(../../tests/program/sqs/{promises,proxies,recipe}.py)
 tests+=(../../tests/program/consumers ../../tests/released/f51c540f ../../tests/{k6.py,contract})
