@@ -212,8 +212,8 @@ fn a_hot_shard() {
     shell(&server, "ringway queue create clicks --messages-max 100000 --when-full drop-oldest")
         .well();
     let mut batch = Batch::default();
-    for key in (0..4_000_u32).map(u32::to_le_bytes) {
-        batch.push(&[Attribute::Key(&key)], b"").expect("it fits");
+    for priority in [0, 1, 2, 3].repeat(1_000) {
+        batch.push(&[Attribute::Priority(priority)], b"").expect("it fits");
     }
     for _ in 0..16 {
         let (client, batch) = (server.client(), batch.clone());
