@@ -178,6 +178,13 @@ impl Handle {
         .await;
     }
 
+    /// Ends the futures' share of this turn, and waits for the next one. It is for work that should
+    /// add nothing to the latency of others.
+    pub async fn give_way(&self) {
+        self.0.until_ns.update(|until_ns| until_ns.and(Some(0)));
+        self.pause().await;
+    }
+
     /// Returns true if the futures' share of this turn is not over. Otherwise they must not begin
     /// work that can wait for the next turn.
     pub(crate) fn has_time(&self) -> bool {

@@ -93,6 +93,19 @@ pub enum Ask {
 }
 
 impl Ask {
+    /// Returns true if the queue id of its request stands only for a partition.
+    pub fn is_about_partition(&self) -> bool {
+        matches!(
+            self,
+            Self::AllSchedules(_)
+                | Self::Usage(_)
+                | Self::Survey(_)
+                | Self::Consumers(_)
+                | Self::Connections(_)
+                | Self::Close(_)
+        )
+    }
+
     /// Returns the lease of a request about a leased job.
     pub fn lease(&self) -> Option<u64> {
         match self {

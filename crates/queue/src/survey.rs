@@ -18,7 +18,7 @@ use crate::store::Store;
 use crate::stores::Stores;
 
 /// The rows that a page reads, and for how many of them a look at a queue counts.
-const ROWS_MAX: usize = 2_048;
+const ROWS_MAX: usize = 1_024;
 const ROWS_PER_QUEUE: usize = 8;
 /// Queues of a shard that a survey reads before the accounts do, so that it shows recent requests.
 const RENEWED_MAX: usize = 512;
@@ -123,7 +123,7 @@ pub fn page(
             }
         }
         let class = worst.map_or(u8::MAX, |cause| cause as u8);
-        let name = if ask.sort == Sort::Name { name } else { "" };
+        let name = (ask.sort == Sort::Name).then_some(name);
         let place = u64::from(place.0) << 32 | u64::from(place.1);
         let rank = Rank(class, !figure(row, ask.sort, now_s), name, place);
         if (whole.is_none() || worst.is_some())
@@ -142,7 +142,7 @@ pub fn page(
     for (Rank(class, figure, name, place), id, whole, cause) in
         least(ranked, ask.queues.min(QUEUES_MAX))
     {
-        let rank = Rank(class, figure, name.to_owned(), place);
+        let rank = Rank(class, figure, name.unwrap_or_default().to_owned(), place);
         let name = stores.get(id).name(id).unwrap_or_default().to_owned();
         page.queues.push(Ranked { rank, name, id: whole.unwrap_or(id).0, cause });
     }
@@ -164,8 +164,9 @@ fn name_of<'a>(store: &'a Store, row: &Gauges) -> &'a str {
     store.name(row.queue()).unwrap_or_default()
 }
 
-fn borrowed(rank: &Rank) -> Rank<&str> {
-    Rank(rank.0, rank.1, &rank.2, rank.3)
+/// An absent name is `None`, since comparing two empty texts took two thirds of a survey's time.
+fn borrowed(rank: &Rank) -> Rank<Option<&str>> {
+    Rank(rank.0, rank.1, Some(&*rank.2).filter(|name| !name.is_empty()), rank.3)
 }
 
 fn contains(name: &str, part: &str) -> bool {

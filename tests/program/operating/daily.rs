@@ -100,7 +100,8 @@ fn failed_jobs_and_consumers_of_a_spread_queue() {
     let groups = |field| column(&document(&server, "failed ls jobs")["groups"], field);
     until("all have failed", || groups("count") == ["8", "4"]);
     assert_eq!(document(&server, "connection ls --queue jobs")["total"], 1);
-    server.queue(&["pause", "jobs", "takes"]).well();
+    super::first_entry(&server, Some("dead_letters"));
+    shell(&server, "ringway usage; ringway schedule ls; ringway queue pause jobs takes").well();
     for (verb, count) in [("retry", 8), ("delete", 4)] {
         let mended = document(&server, &format!("failed {verb} jobs {} --yes", groups("id")[0]));
         assert_eq!(mended, json!({ "count": count, "left": 0 }));

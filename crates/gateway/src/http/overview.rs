@@ -139,7 +139,7 @@ async fn of_plane(queues: &Queues, wanted: &Survey) -> Result<Value, Refused> {
 }
 
 async fn row_of(queues: &Queues, queue: &Ranked) -> Result<(Value, Figures), Refused> {
-    queues.session.executor().pause().await;
+    queues.session.executor().give_way().await;
     let (figures, mut limit) = (queues.stat(QueueId(queue.id)).await?, None);
     if figures.contains(&("limited", 1)) {
         Summary { limit, .. } = queues.control_of(QueueId(queue.id), &Ask::Summary {}).await?;

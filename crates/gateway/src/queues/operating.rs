@@ -16,7 +16,7 @@ impl Server for Queues {
         request: Request<'_>,
         read: impl FnOnce(Reply<'_>) -> Option<T>,
     ) -> Result<T, Refused> {
-        self.session.executor().pause().await;
+        self.session.executor().give_way().await;
         let reply = Queues::ask(self, request, read).await?;
         reply.ok_or(Refused::new(Code::Unsupported, "a host of another version has replied"))
     }

@@ -289,16 +289,12 @@ fn subjects_of(
 fn control_subject(queue: QueueId, ask: &str) -> Option<(Subject<'_>, Option<Permission>)> {
     let parsed = from_json(ask).ok()?;
     let subject = match &parsed {
-        Ask::AllSchedules(_)
-        | Ask::Usage(_)
-        | Ask::Survey(_)
-        | Ask::Consumers(_)
-        | Ask::Connections(_) => return None,
         // The audit log gets the address in place of a queue.
         Ask::Close(close) => {
             let address = ask.matches(close.address.as_str()).next().unwrap_or_default();
             return Some((Subject::Name(address), Some(Permission::Operate)));
         }
+        _ if parsed.is_about_partition() => return None,
         Ask::Declare(Declare { name, .. }) | Ask::Queue(queues::Ask::Create(name, _)) => {
             // A name that JSON has escaped needs the permission for all queues.
             Subject::Name(ask.matches(name.as_str()).next().unwrap_or_default())

@@ -63,9 +63,10 @@ impl<S> Dispatcher<'_, S> {
             return any.then(|| self.begin(connection, peer, frame));
         }
         // Each part has a history and dead letters of its own.
-        if self.administers_part(kind, || number(0))
-            && !matches!(control_of(frame), Some(Ask::History {} | Ask::DeadLetters(_)))
-        {
+        let suits_part = |ask: Ask| {
+            ask.is_about_partition() || matches!(ask, Ask::History {} | Ask::DeadLetters(_))
+        };
+        if self.administers_part(kind, || number(0)) && !control_of(frame).is_some_and(suits_part) {
             return Some(self.refuse(connection, peer, frame, IS_A_PART));
         }
         if kind.target() != Target::Queue {

@@ -113,7 +113,7 @@ impl Performer {
         };
         let options = format!("--spread {} --spread-order per-key", self.stats.len());
         let mut entry = match can_spread {
-            true => entry(name, "Use more queues, or spread this one")
+            true => entry(name, "Use more queues, or spread this one while no keyed message waits")
                 .run(&format!("queue alter {name} {options}")),
             false => entry(name, "Divide its work among more queues"),
         };
