@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import signal
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -48,6 +50,19 @@ def test_examples(page: str, tmp_path: Path, capsys: pytest.CaptureFixture[str])
     printed = capsys.readouterr().out
     for line in PRINTED[page]:
         assert line in printed
+
+
+def test_the_producer_and_the_worker_of_the_readme(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with serving(tmp_path) as address:
+        monkeypatch.setenv("RINGWAY_ADDRESS", address)
+        exec(examples(ROOT / "README.md", "python producer"), {})
+        command = [sys.executable, "-uc", examples(ROOT / "README.md", "python worker")]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as worker:
+            printed = worker.stdout and worker.stdout.readline()
+            worker.terminate()
+    assert (printed, worker.returncode) == (b"sending to ann@example.com\n", 0)
 
 
 def test_the_example_with_a_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
