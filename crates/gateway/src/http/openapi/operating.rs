@@ -41,7 +41,7 @@ pub fn endpoints() -> Vec<Endpoint> {
     };
     let change = |endpoint: Endpoint| {
         let changes = object().property("changes", array(text()));
-        endpoint.body(raw("The definitions.", "application/toml")).ok("The changes.", changes)
+        endpoint.body(raw("The definitions, in TOML.", "text/plain")).ok("The changes.", changes)
     };
     vec![
         endpoint("getStatus", "GET /v1/status")
