@@ -17,13 +17,12 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from http.client import HTTPConnection
-from statistics import median
 
 import ageing
 from fast_paths import cpu_ns, serving
 
-# As in the page's script.
-REFRESH_SECONDS, CHART_SECONDS, CHARTS_PER_REFRESH = 2, 60, 8
+# As in the page's script, with 100,000 queues.
+REFRESH_SECONDS, CHART_SECONDS, CHARTS_PER_REFRESH = 5, 60, 8
 DEAD_LETTER = struct.pack("<4I", 1, 0xFFFF_FFFF, 0, 1)
 
 
@@ -39,8 +38,10 @@ def open_page(address: str) -> Iterator[list[int]]:
     closed, sizes, link = threading.Event(), list[int](), HTTPConnection(address)
 
     def refresh() -> None:
+        # A browser is on another machine, so this thread must not take the CPU from the load.
+        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
         due: dict[str, float] = {}
-        while not closed.wait(REFRESH_SECONDS if sizes else 0):
+        while not closed.wait(REFRESH_SECONDS if sizes else REFRESH_SECONDS / 2):
             body, now = get(link, "/v1/overview"), time.monotonic()
             names = [it["name"] for it in json.loads(body)["queues"]]
             charts = [name for name in names if due.get(name, 0) <= now][:CHARTS_PER_REFRESH]
@@ -77,7 +78,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program")
     parser.add_argument("--queues", type=int, default=100_000)
-    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--rounds", type=int, default=15)
     flags = parser.parse_args()
     with serving(flags.program, 1) as (address, pid):
 
@@ -91,7 +92,9 @@ def main() -> None:
             return (cpu_ns(pid) - before) / 1e9 / seconds
 
         def p99(is_open: bool) -> float:
-            load = "load --batch 1 --rate 5k --connections 4 --duration 6s --warmup 0s --wait block"
+            # A round has one refresh.
+            load = "load --batch 1 --rate 5k --connections 4 --warmup 0s --wait block"
+            load += f" --duration {REFRESH_SECONDS}s"
             with open_page(address) if is_open else nullcontext():
                 return float(json.loads(run(f"{load} --json"))["latency_ns"]["p99"]) / 1000
 
@@ -102,8 +105,10 @@ def main() -> None:
         server.consume(queues)
         failure(server, address, run)
         rounds = [(p99(False), p99(True)) for _ in range(flags.rounds)]
-        alone, beside = map(median, zip(*rounds, strict=True))
-        print(f"p99: {alone:.0f} us, and {beside:.0f} us beside a page: {beside / alone:.2f} x")
+        # One stall of a shared host can decide the p99 of a round.
+        for name, rank in ("median", len(rounds) // 2), ("best", 0):
+            alone, beside = (sorted(it)[rank] for it in zip(*rounds, strict=True))
+            print(f"{name} p99: {alone:.0f} us, {beside:.0f} with a page: {beside / alone:.2f} x")
         idle = share(20)
         with open_page(address) as sizes:
             print(f"CPU time: {idle:.2%} of a core, and {share(20):.2%} with an open page")

@@ -2,6 +2,8 @@
 
 /** The pause between two readings, and while the page is not visible. */
 const [EVERY_MS, HIDDEN_EVERY_MS] = [2000, 60_000];
+/** The server reads all queues each time, so the pause is longer if it has many. */
+const [MANY_QUEUES, MANY_EVERY_MS] = [20_000, 5000];
 
 const dialog = $("dialog");
 /** The last reading of the figures. */
@@ -9,6 +11,7 @@ let before = null;
 /** Counts the readings, since a later one can overtake an earlier one. */
 let readings = 0;
 let timer = 0;
+let everyMs = EVERY_MS;
 let isHeld = false;
 let isActing = false;
 
@@ -85,6 +88,7 @@ async function refresh() {
   showShards(shards);
   showQueuesAndOpenOne(queues);
   showRest(all);
+  if (all.rest?.queues > MANY_QUEUES) everyMs = MANY_EVERY_MS;
   before = { at, queues, shards };
   // Further requests would wait for a server that does not serve.
   if (!all.queues) return;
@@ -121,7 +125,7 @@ async function run() {
     tell(error.status ? error.message : "The server does not answer.", "bad");
   }
   clearTimeout(timer);
-  if (!isHeld) timer = setTimeout(run, document.hidden ? HIDDEN_EVERY_MS : EVERY_MS);
+  if (!isHeld) timer = setTimeout(run, document.hidden ? HIDDEN_EVERY_MS : everyMs);
 }
 
 $("#login").addEventListener("submit", (event) => {
