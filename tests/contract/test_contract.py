@@ -8,13 +8,18 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 import tomli
-from server import PROGRAM, free_port, freeze, serving, until
+from server import (
+    PROGRAM,
+    Server,
+    freeze,
+    until,
+)
 
 import ringway
 
@@ -35,40 +40,28 @@ class Stage:
 
     def __init__(self, folder: Path, worker: str, producer: str, case: Step) -> None:
         self.folder, self.worker, self.producer, self.name = folder, worker, producer, "jobs"
-        self.flags = ["--shard-ports=none", "--spin=0s", "--heartbeat=3s", "--drain=1s"]
-        self.flags += [f"--data={folder / 'data'}"] * case.get("is_stored", False)
-        self.port, self.server, self.server_id = free_port(), ExitStack(), 0
+        flags = ["--shard-ports=none", "--spin=0s", "--heartbeat=3s", "--drain=1s"]
+        flags += [f"--data={folder / 'data'}"] * case.get("is_stored", False)
+        self.server = Server(folder, *flags)
         self.pools: dict[str, tuple[subprocess.Popen[bytes], Step]] = {}
         self.instances: dict[str, Any] = {}
-        self.serve()
-        self.client = ringway.connect(self.address)
+        self.client = ringway.connect(self.server.address)
         self.client.declare(self.name, track=case.get("track", "1h"), backoff=0.05)
-
-    @property
-    def address(self) -> str:
-        return f"127.0.0.1:{self.port}"
 
     @property
     def queue(self) -> ringway.Queue:
         return self.client.open(self.name)
-
-    def serve(self) -> None:
-        def started(process_id: int) -> None:
-            self.server_id = process_id
-
-        server = serving(self.folder, *self.flags, port=self.port, started=started)
-        self.server.enter_context(server)
 
     def close(self) -> None:
         for pool, _ in self.pools.values():
             pool.kill()
             pool.wait()
         self.client.close()
-        self.server.close()
+        self.server.stop()
 
     def launch(self, peer: str, step: Step) -> subprocess.Popen[bytes]:
         text = json.dumps({"queue": self.name} | step)
-        variables = os.environ | {"RINGWAY_ADDRESS": self.address, "STEP": text}
+        variables = os.environ | {"RINGWAY_ADDRESS": self.server.address, "STEP": text}
         if peer != "program":
             return subprocess.Popen([*PEERS[peer], text], cwd=self.folder, env=variables)
         variables["PYTHONPATH"] = os.pathsep.join([str(HERE), os.environ.get("PYTHONPATH", "")])
@@ -163,10 +156,7 @@ class Stage:
         assert self.pools[step["ends"]][0].wait(PATIENCE_SECONDS) == 0
 
     def restart(self, step: Step) -> None:
-        os.kill(self.server_id, signal.Signals["SIG" + step["restart"]])
-        os.waitid(os.P_PID, self.server_id, os.WEXITED | os.WNOWAIT)
-        self.server.close()
-        self.serve()
+        self.server.restart(signal.Signals["SIG" + step["restart"]])
         self.wait_until(self.pool_is_back, lambda: "no pool has subscribed again")
 
     def pool_is_back(self) -> bool:

@@ -6,7 +6,6 @@ Each scenario has its own queue, pool and thread. The threads meet for the event
 from __future__ import annotations
 
 import json
-import os
 import re
 import signal
 import subprocess
@@ -34,7 +33,12 @@ from life_cycle_model import (
 )
 from life_cycle_scenarios import WORLDS, Scenario
 from pools import PATIENCE, Pool, family, is_running
-from server import PROGRAM, free_port, serving, until
+from server import (
+    Server,
+    address_of,
+    start_cluster,
+    until,
+)
 
 import ringway
 from ringway.blocking import JobHandle
@@ -81,50 +85,19 @@ if {is_task}:
 WORK, FOLLOW = json.dumps({"task": "work"}), json.dumps({"task": "follow"})
 
 
-class Host:
-    """A server that can start again with its address and its data."""
-
-    def __init__(self, folder: Path, *flags: str) -> None:
-        folder.mkdir()
-        self._folder = folder
-        self._flags = "--data", str(folder / "data"), "--partitions", "4", "--spin", "0s", *flags
-        self._flags += "--shard-ports", "none", "--log", "error"
-        self._port = free_port()
-        self._running = ExitStack()
-        self.start()
-
-    def start(self) -> None:
-        pids: list[int] = []
-        server = serving(self._folder, *self._flags, port=self._port, started=pids.append)
-        self.address = self._running.enter_context(server)
-        [self.pid] = pids
-
-    def stop(self) -> None:
-        os.kill(self.pid, signal.SIGTERM)
-        until(lambda: not is_running(self.pid), PATIENCE)
-        self.kill()
-
-    def kill(self) -> None:
-        self._running.close()
-
-
 class World:
     """One host or a cluster. It ends its processes when ``stack`` is closed."""
 
     def __init__(self, stack: ExitStack, folder: Path, name: str) -> None:
         self.folder = folder
         self.events = WORLDS[name]
-        flags = "--cluster-listen", "127.0.0.1:0", "--cluster-log-bytes", "1048576"
-        self._hosts: list[Host] = []
-        for letter in "a" if name == "one host" else "abc":
-            self._hosts.append(Host(folder / letter, *(() if name == "one host" else flags)))
-            stack.callback(self._hosts[-1].kill)
+        flags = "--partitions=4", "--spin=0s", "--shard-ports=none", "--log=error"
+        if name == "one host":
+            self._hosts = [stack.enter_context(Server(folder, f"--data={folder}/data", *flags))]
+        else:
+            self._hosts = start_cluster(stack, folder, *flags)
         self._leader = self._hosts[0]
-        if others := self._hosts[1:]:
-            first = self._cluster(self._leader, "init")["host"]
-            for host in others:
-                self._cluster(host, "join", first)
-        self.address = ",".join(host.address for host in self._hosts)
+        self.address = address_of(self._hosts)
         self.client = stack.enter_context(ringway.connect(self.address, timeout=PATIENCE))
         self._ended_before: dict[str, Counter[str]] = {}
         self._scraped = 0.0, self._ended_before
@@ -138,15 +111,14 @@ class World:
         self.check_term()
         other = next((host for host in self._hosts if host is not self._leader), self._leader)
         if event == "move leader":
-            self._cluster(other, "lead", self._cluster(other, "ls")["host"])
+            other.ask("cluster", "lead", other.ask("cluster", "ls")["host"])
             self._leader = other
         elif event == "kill leader":
-            self._leader.kill()
+            self._leader.stop()
             self._hosts.remove(self._leader)
             until(self._find_leader, PATIENCE, pause=3 * PAUSE)
         else:
-            (self._leader.stop if event == "stop server" else self._leader.kill)()
-            self._leader.start()
+            self._leader.restart(signal.SIGTERM if event == "stop server" else signal.SIGKILL)
         served = time.monotonic()
         self._term = self._ask_for_term()
         until(are_pools_back, PATIENCE, lambda: f"a pool is missing after {event!r}", 3 * PAUSE)
@@ -183,17 +155,13 @@ class World:
 
     def _find_leader(self) -> bool:
         with suppress(subprocess.CalledProcessError):  # during the election
-            members = self._cluster(self._hosts[0], "ls")["members"]
+            members = self._hosts[0].ask("cluster", "ls")["members"]
             leaders = [it["clients"] for it in members if it["role"] == "leader"]
             self._leader = next((it for it in self._hosts if it.address in leaders), self._leader)
         return self._leader in self._hosts
 
     def _ask_for_term(self) -> int:
-        return self._cluster(self._leader, "ls")["term"] if len(self._hosts) > 1 else 0
-
-    def _cluster(self, host: Host, *words: str) -> Any:
-        command = [PROGRAM, "cluster", *words, "--json", "--address", host.address]
-        return json.loads(subprocess.check_output(command, timeout=PATIENCE))
+        return self._leader.ask("cluster", "ls")["term"] if len(self._hosts) > 1 else 0
 
 
 class Wait:

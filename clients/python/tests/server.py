@@ -1,7 +1,8 @@
-"""The real server as a process, and a proxy that can break its connections."""
+"""Real servers and clusters as processes, and a proxy that can break their connections."""
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import socket
@@ -9,13 +10,16 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).parents[3]
 PROGRAM = os.environ.get("RINGWAY", str(ROOT / "target" / "release" / "ringway"))
 FIRST_PORT = int(os.environ.get("FIRST_PORT", "23250"))
 """Suites that run at the same time have different ones."""
+COMMAND_SECONDS = 120
+"""Longer than a command or a drain takes on a slow and busy machine."""
 
 
 def free_port(following: int = 0) -> int:
@@ -54,33 +58,92 @@ def until(
         time.sleep(pause)
 
 
-@contextmanager
-def serving(
-    folder: Path,
-    *flags: str,
-    port: int = 0,
-    started: Callable[[int], object] = bool,
-    shards: int = 2,
-) -> Iterator[str]:
-    """Starts a server on this port of loopback, or on a free one, and yields its address.
+class Server:
+    """A process of ``program`` on this port of loopback, or on a free one. It can start again."""
 
-    ``started`` gets the id of the process.
-    """
-    port_file = folder / "port"
-    flags = flags or ("--shard-ports", "0")
-    if "--listen" not in flags:
-        flags += "--listen", f"127.0.0.1:{port or free_port(shards)}"
-    command = [PROGRAM, "serve", "--shards", str(shards), "--port-file", str(port_file), *flags]
-    process = subprocess.Popen(command)
-    started(process.pid)
-    try:
-        until(lambda: port_file.exists() or process.poll() is not None)
-        assert port_file.exists(), "the server ended at once"
-        yield port_file.read_text().strip()
-    finally:
-        process.kill()
-        process.wait()
-        port_file.unlink(missing_ok=True)
+    def __init__(
+        self, folder: Path, *flags: str, port: int = 0, shards: int = 2, program: str = PROGRAM
+    ) -> None:
+        folder.mkdir(parents=True, exist_ok=True)
+        self.program = program
+        """The program of the next start."""
+        self._port_file = folder / "port"
+        self._flags = [f"--shards={shards}", *(flags or ["--shard-ports=0"])]
+        if "--listen" not in flags:
+            self._flags += "--listen", f"127.0.0.1:{port or free_port(shards)}"
+        self.start()
+
+    def __enter__(self) -> Server:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def start(self) -> None:
+        """Waits until it serves."""
+        command = [self.program, "serve", f"--port-file={self._port_file}", *self._flags]
+        self._process = subprocess.Popen(command)
+        self.pid = self._process.pid
+        with ExitStack() as failure:
+            failure.callback(self.stop)
+            until(lambda: self._port_file.exists() or self._process.poll() is not None)
+            assert self._port_file.exists(), "the server ended at once"
+            failure.pop_all()
+        self.address = self._port_file.read_text().strip()
+
+    def stop(self, how: int = signal.SIGKILL) -> None:
+        """Sends a signal if it runs, and waits for its end."""
+        self._process.send_signal(how)
+        self._process.wait(COMMAND_SECONDS)
+        self._port_file.unlink(missing_ok=True)
+
+    def restart(self, how: int = signal.SIGKILL) -> None:
+        self.stop(how)
+        self.start()
+
+    def ask(self, *words: str) -> Any:
+        """Runs a command against it, and returns the JSON that this prints."""
+        command = [self.program, *words, "--json", "--address", self.address]
+        return json.loads(subprocess.check_output(command, timeout=COMMAND_SECONDS))
+
+
+@contextmanager
+def serving(folder: Path, *flags: str, port: int = 0, shards: int = 2) -> Iterator[str]:
+    """Yields the address of a new server."""
+    with Server(folder, *flags, port=port, shards=shards) as server:
+        yield server.address
+
+
+def start_hosts(
+    stack: ExitStack, at: Path, names: str, *flags: str, program: str = PROGRAM
+) -> list[Server]:
+    """New hosts for a cluster, which are no members yet. Each letter names the folder of one."""
+    if "--cluster-listen" not in flags:
+        flags += "--cluster-listen", "127.0.0.1:0"
+    flags += ("--cluster-log-bytes=1048576",)
+    hosts = (Server(at / it, f"--data={at / it}/data", *flags, program=program) for it in names)
+    return [stack.enter_context(host) for host in hosts]
+
+
+def start_cluster(
+    stack: ExitStack, at: Path, *flags: str, names: str = "abc", program: str = PROGRAM
+) -> list[Server]:
+    """The hosts of a new cluster, in which all of them vote. The first one leads."""
+    leader, *others = hosts = start_hosts(stack, at, names, *flags, program=program)
+    first = leader.ask("cluster", "init")["host"]
+    for host in others:
+        host.ask("cluster", "join", first)
+
+    def followers() -> int:
+        return sum(it["role"] == "follower" for it in leader.ask("cluster", "ls")["members"])
+
+    until(lambda: followers() == len(others), COMMAND_SECONDS, pause=0.1)
+    return hosts
+
+
+def address_of(hosts: list[Server]) -> str:
+    """The address that names all these hosts."""
+    return ",".join(host.address for host in hosts)
 
 
 class Proxy:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import signal
 import time
 from collections.abc import Iterator
@@ -14,8 +13,7 @@ from typing import Any
 import pytest
 from operating import client_fixture, command, http, take  # noqa: F401
 from pools import PATIENCE, Mode, Pool, both_modes, is_running, pool_fixture  # noqa: F401
-from server import Proxy, free_port, serving, until
-from test_cluster import start_hosts
+from server import Proxy, Server, free_port, serving, start_cluster, until
 
 import ringway
 from ringway import testing
@@ -187,9 +185,10 @@ def ending(pool: Pool) -> Iterator[Pool]:
 @pytest.mark.parametrize("end", [signal.SIGTERM, signal.SIGKILL], ids=["planned", "crash"])
 def test_a_restart_does_not_repeat_running_jobs(tmp_path: Path, end: signal.Signals) -> None:
     flags = "--shard-ports", "none", "--data", str(tmp_path / "data")
-    port, servers, ids = free_port(), list[int](), ["job-1", "job-2"]
+    port, ids = free_port(), ["job-1", "job-2"]
     with ExitStack() as stack:
-        with serving(tmp_path, *flags, port=port, started=servers.append) as address:
+        with Server(tmp_path, *flags, port=port) as server:
+            address = server.address
             client = stack.enter_context(ringway.connect(address))
             busy, idle = (
                 stack.enter_context(ending(Pool(client, address, "jobs", tmp_path))) for _ in "ab"
@@ -202,8 +201,7 @@ def test_a_restart_does_not_repeat_running_jobs(tmp_path: Path, end: signal.Sign
             queue.put("long", id="behind", key=ids[0])
             idle.start(None, workers=2)
             assert idle.ask("short") == b"fine"
-            os.kill(servers[0], end)
-            until(lambda: not is_running(servers[0]), PATIENCE)
+            server.stop(end)
         with serving(tmp_path, *flags, port=port):
             assert queue.job(ids[0]).state() == "running"
             time.sleep(6 if end == signal.SIGTERM else 0)  # leases of absent pools end after 5 s
@@ -388,11 +386,7 @@ def test_a_last_attempt_outlasts_a_lost_connection(
 
 def test_a_change_of_leader_costs_waiting_jobs_no_attempt(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts, _ = start_hosts(stack, tmp_path, "abc")
-        command(hosts[0], "cluster", "init")
-        members = json.loads(command(hosts[0], "cluster", "ls", "--json"))["members"]
-        for host in hosts[1:]:
-            command(host, "cluster", "join", members[0]["address"])
+        hosts = [host.address for host in start_cluster(stack, tmp_path)]
         members = json.loads(command(hosts[0], "cluster", "ls", "--json"))["members"]
         client = stack.enter_context(ringway.connect(",".join(hosts)))
         pools = [Pool(client, it, f"via-{at}", tmp_path / "abc"[at]) for at, it in enumerate(hosts)]

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -12,9 +10,15 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from server import PROGRAM, Proxy, free_port, serving, until
-from test_cluster import CONNECT, FORM, start_hosts
-from test_grpc_page import run_with_services
+from server import (
+    PROGRAM,
+    Proxy,
+    address_of,
+    free_port,
+    serving,
+    start_cluster,
+    until,
+)
 
 import ringway
 from ringway import JobFailed, Message, NewMessage, Queue
@@ -237,13 +241,12 @@ def test_a_call_fails_when_a_restart_loses_its_job(tmp_path: Path) -> None:
 
 def test_a_call_survives_a_failover(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts, ids = start_hosts(stack, tmp_path, "abc")
-        run_with_services(CONNECT + FORM, tmp_path, *hosts)
-        client = stack.enter_context(ringway.connect(",".join(hosts)))
+        hosts = start_cluster(stack, tmp_path)
+        client = stack.enter_context(ringway.connect(address_of(hosts)))
         jobs = client.declare("jobs", dedup=600)
         call = jobs.call("before", timeout=50)
         job = job_of(jobs)
-        os.kill(ids[0], signal.SIGKILL)
+        hosts[0].stop()
         later = jobs.call("after", timeout=50)
         job.reply(LONG)
         job_of(jobs).reply("later")

@@ -1,6 +1,5 @@
 """A cluster of three processes, with Python's gRPC client and with this one."""
 
-import json
 import os
 import signal
 import subprocess
@@ -10,7 +9,7 @@ from itertools import islice
 from pathlib import Path
 
 import pytest
-from server import PROGRAM, freeze, serving, until
+from server import PROGRAM, Server, address_of, freeze, start_cluster, start_hosts, until
 from test_grpc_page import run_with_services
 
 import ringway
@@ -70,16 +69,8 @@ wait_for(have(0))
 """
 
 
-def start_hosts(stack: ExitStack, at: Path, names: str, *more: str) -> tuple[list[str], list[int]]:
-    """The addresses and process ids of new hosts, which are no members yet."""
-    hosts: list[str] = []
-    ids: list[int] = []
-    for folder in (at / name for name in names):
-        folder.mkdir()
-        flags = ["--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0"]
-        flags += "--data", str(folder / "data"), "--cluster-log-bytes", "1048576"
-        hosts.append(stack.enter_context(serving(folder, *flags, *more, started=ids.append)))
-    return hosts, ids
+def addresses(hosts: list[Server]) -> list[str]:
+    return [host.address for host in hosts]
 
 
 def knows_all_hosts(client: ringway.Client) -> bool:
@@ -88,33 +79,34 @@ def knows_all_hosts(client: ringway.Client) -> bool:
 
 def test_a_client_learns_the_hosts_that_join_later(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts, ids = start_hosts(stack, tmp_path, "abc")
-        run_with_services(CONNECT + FORM, tmp_path, hosts[0])
-        client = stack.enter_context(ringway.connect(hosts[0], idle=3600))
+        hosts = start_hosts(stack, tmp_path, "abc")
+        run_with_services(CONNECT + FORM, tmp_path, hosts[0].address)
+        client = stack.enter_context(ringway.connect(hosts[0].address, idle=3600))
         jobs = client.declare("jobs", dedup=600)
         (later := tmp_path / "later").mkdir()
-        run_with_services(CONNECT + JOIN, later, *hosts)
+        run_with_services(CONNECT + JOIN, later, *addresses(hosts))
         until(lambda: knows_all_hosts(client), seconds=90)
-        os.kill(ids[0], signal.SIGKILL)
+        hosts[0].stop()
         assert jobs.put("after").acknowledged == "replicated"
 
 
 def test_grpc_distributes_partitions_and_gathers_them(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts, _ = start_hosts(stack, tmp_path, "abc")
-        printed = run_with_services(CONNECT + FORM + BALANCE, tmp_path, *hosts)
+        hosts = start_hosts(stack, tmp_path, "abc")
+        printed = run_with_services(CONNECT + FORM + BALANCE, tmp_path, *addresses(hosts))
         assert printed.splitlines() == [str(list(range(256))), "[0, 256, 0]"]
 
 
 def test_grpc_recovers_a_minority_only_on_purpose(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts, ids = start_hosts(stack, tmp_path, "ab")
-        run_with_services(CONNECT + FORM, tmp_path, *hosts)
-        with ringway.connect(hosts[0]) as client:
+        hosts = start_cluster(stack, tmp_path, names="ab")
+        with ringway.connect(hosts[0].address) as client:
             client.declare("jobs").put("kept")
-        os.kill(ids[0], signal.SIGKILL)
-        assert "--accept-data-loss" in run_with_services(CONNECT + RECOVER, tmp_path, hosts[1])
-        with ringway.connect(hosts[1]) as client:
+        hosts[0].stop()
+        assert "--accept-data-loss" in run_with_services(
+            CONNECT + RECOVER, tmp_path, hosts[1].address
+        )
+        with ringway.connect(hosts[1].address) as client:
             assert [message.payload for message in client.open("jobs").take()] == [b"kept"]
 
 
@@ -127,17 +119,17 @@ def test_commas_separate_hosts_but_not_parts_of_a_token() -> None:
 @pytest.mark.parametrize("end", [signal.SIGKILL, signal.SIGSTOP])
 def test_a_client_continues_with_the_next_leader(tmp_path: Path, end: int) -> None:
     with ExitStack() as stack:
-        hosts, ids = start_hosts(stack, tmp_path, "abcd")
-        leader = int(run_with_services(CONNECT + FORM + LEAVE, tmp_path, *hosts))
+        hosts = start_hosts(stack, tmp_path, "abcd")
+        leader = int(run_with_services(CONNECT + FORM + LEAVE, tmp_path, *addresses(hosts)))
         # The first address is that of the host which has left.
-        client = stack.enter_context(ringway.connect(",".join([hosts[3], *hosts[:3]])))
+        client = stack.enter_context(ringway.connect(address_of([hosts[3], *hosts[:3]])))
         jobs = client.declare("jobs", dedup=600, lease=600, level="replicated")
         jobs.put("before")
         [first] = jobs.take()
         if end == signal.SIGSTOP:
-            freeze(ids[leader])
+            freeze(hosts[leader].pid)
         else:
-            os.kill(ids[leader], end)
+            os.kill(hosts[leader].pid, end)
         jobs.put("after")
         first.ack()
         assert [message.payload for message in jobs.take()] == [b"after"]
@@ -149,25 +141,22 @@ def test_one_address_is_enough_to_leave_a_frozen_host(
     tmp_path: Path, given: int, frozen: int
 ) -> None:
     with ExitStack() as stack:
-        hosts, ids = start_hosts(stack, tmp_path, "abc")
-        run_with_services(CONNECT + FORM, tmp_path, *hosts)
+        hosts = start_cluster(stack, tmp_path)
         # No heartbeat ends the connection within this test.
-        client = stack.enter_context(ringway.connect(hosts[given], heartbeat=3600))
+        client = stack.enter_context(ringway.connect(hosts[given].address, heartbeat=3600))
         jobs = client.declare("jobs", dedup=600)
         jobs.put("before")
         until(lambda: knows_all_hosts(client))
-        freeze(ids[frozen])
+        freeze(hosts[frozen].pid)
         jobs.put("after")
         assert [message.payload for message in jobs.take(10)] == [b"before", b"after"]
 
 
 def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts, ids = start_hosts(stack, tmp_path, "abcde")
-        run_with_services(CONNECT + FORM, tmp_path, *hosts)
-        split = [PROGRAM, "cluster", "split", "4", "--replicas=3", "--json", "--address", hosts[0]]
-        members = json.loads(subprocess.check_output(split))["members"]
-        client = stack.enter_context(ringway.connect(",".join(hosts)))
+        hosts = start_cluster(stack, tmp_path, names="abcde")
+        members = hosts[0].ask("cluster", "split", "4", "--replicas=3")["members"]
+        client = stack.enter_context(ringway.connect(address_of(hosts)))
         queues = [client.declare(f"jobs{number}") for number in range(20)]
 
         def call(queue: ringway.Queue) -> None:
@@ -179,7 +168,8 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
         def hosts_with(name: str) -> set[int]:
             # As `planning::divide` of the cluster chooses it.
             group = 1 + (client.carrier.engine.partition_of(name) or 0) * 109 % 256 // 64
-            return {hosts.index(it["clients"]) for it in members if group in it["stored_groups"]}
+            storing = [it["clients"] for it in members if group in it["stored_groups"]]
+            return {at for at, host in enumerate(hosts) if host.address in storing}
 
         call(client.declare("first"))
         mailbox = client.carrier.engine.mailbox.name
@@ -192,7 +182,7 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
         stack.callback(threads.shutdown, wait=False)
         loops = [threads.submit(next, it) for it in (taken.consume(), pushed.subscribe())]
         for host in lost:
-            os.kill(ids[host], signal.SIGKILL)
+            hosts[host].stop()
 
         def is_absent() -> bool:
             with suppress(ringway.ConnectFailed, ringway.ConnectionLost, ringway.DeadlineExceeded):
@@ -210,7 +200,7 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
         with pytest.raises(ringway.Draining, match="no majority"):
             client.publish("absent", "news")
         served.put("job", headers={"ringway-reply-to": results.name})
-        with ringway.connect(",".join(hosts), timeout=2) as hasty:
+        with ringway.connect(address_of(hosts), timeout=2) as hasty:
             for job in islice(hasty.open(served.name).consume(), 2):
                 assert job.deliveries == 1
                 with pytest.raises(ringway.Draining):
@@ -219,7 +209,7 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
         transfer = threads.submit(job.transfer, results, "result")
         with pytest.raises(ringway.Draining, match="no majority"):
             list(taken.consume(idle=1))
-        left = next(it for host, it in enumerate(hosts) if host not in lost)
+        left = next(it.address for host, it in enumerate(hosts) if host not in lost)
         recover = [PROGRAM, "cluster", "recover", "--accept-data-loss", "--address", left]
         subprocess.run(recover, check=True, capture_output=True)
         with ringway.connect(left) as other:

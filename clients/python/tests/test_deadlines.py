@@ -8,12 +8,12 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
-from server import Proxy, freeze, serving, until
+from server import Proxy, Server, freeze, serving, until
 
 import ringway
 
@@ -76,14 +76,8 @@ def does_not_answer_connections(proxy: Proxy, _: int) -> None:
 @pytest.fixture
 def servers(tmp_path: Path) -> Iterator[tuple[Proxy, int]]:
     """A proxy to a server that a test may stop, and the server's process."""
-    with ExitStack() as stack:
-        process: list[int] = []
-        address = stack.enter_context(
-            serving(tmp_path, "--shard-ports", "none", started=process.append)
-        )
-        proxy = Proxy(address)
-        stack.callback(proxy.close)
-        yield proxy, process[0]
+    with Server(tmp_path, "--shard-ports=none") as server, closing(Proxy(server.address)) as proxy:
+        yield proxy, server.pid
 
 
 @pytest.mark.parametrize(

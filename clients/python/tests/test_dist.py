@@ -55,6 +55,8 @@ def copy_sources(source: Path, folder: Path) -> set[Path]:
 
 @pytest.fixture(scope="module")
 def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    if built := os.environ.get("BUILT_DIST"):  # by `make release-check`
+        return Path(built)
     source = tmp_path_factory.mktemp("source")
     copy_sources(ROOT, source)
     run(source, "git", "init", "--quiet")
@@ -139,7 +141,8 @@ def test_the_wheel(dist: Path, tmp_path: Path) -> None:
     install = ["-m", "pip", "install", "--quiet", "--no-index", "--no-compile", "--target", "site"]
     [wheel] = dist.glob("*.whl")
     run(tmp_path, sys.executable, *install, wheel)
-    version = wheel.name.split("-")[1]
+    version = run(tmp_path, PROGRAM, "--version").split()[1]
+    assert wheel.name.startswith(f"ringway-{version}-")
     with serving(tmp_path) as address:
         program = f"""
 import ringway

@@ -6,42 +6,19 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
 import pytest
-from server import serving, until
+from server import Server, until
 
 import ringway
 
 
-class Server:
-    """A server that can be restarted on its port."""
-
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self._running: AbstractContextManager[str] = serving(folder)
-        self.address = self._running.__enter__()
-
-    def stop(self) -> None:
-        self._running.__exit__(None, None, None)
-
-    def start(self) -> None:
-        port = int(self.address.split(":")[1])
-        self._running = serving(self._folder, port=port)
-        self._running.__enter__()
-
-    def restart(self) -> None:
-        self.stop()
-        self.start()
-
-
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
-    server = Server(tmp_path)
-    yield server
-    server.stop()
+    with Server(tmp_path) as server:
+        yield server
 
 
 class Things:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 from collections import Counter
 from contextlib import ExitStack
@@ -10,9 +9,7 @@ from pathlib import Path
 
 import pytest
 from pools import PATIENCE
-from server import serving
-from test_cluster import CONNECT, FORM, start_hosts
-from test_grpc_page import run_with_services
+from server import Server, address_of, start_cluster
 
 import ringway
 
@@ -89,10 +86,8 @@ def test_shares_and_order_outlast_a_burst_a_stop_and_a_crash(
 ) -> None:
     flags = "--data", str(tmp_path / "data"), "--memory", memory, "--shard-ports", "0"
     for start in range(3):
-        ids: list[int] = []
-        with ExitStack() as stack:
-            server = serving(tmp_path, *flags, shards=shards, started=ids.append)
-            with ringway.connect(stack.enter_context(server)) as client:
+        with Server(tmp_path, *flags, shards=shards) as server:
+            with ringway.connect(server.address) as client:
                 queue = client.declare("jobs", priorities="weighted", lease=3600)
                 if start == 0:
                     backlog = Backlog(queue, size)
@@ -102,19 +97,17 @@ def test_shares_and_order_outlast_a_burst_a_stop_and_a_crash(
                 if start == 2:
                     backlog.drain(queue)
             if start == 0:
-                os.kill(ids[0], signal.SIGTERM)
-                os.waitid(os.P_PID, ids[0], os.WEXITED | os.WNOWAIT)
+                server.stop(signal.SIGTERM)
 
 
 def test_shares_and_order_outlast_a_burst_and_a_failover(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts, ids = start_hosts(stack, tmp_path, "abc")
-        run_with_services(CONNECT + FORM, tmp_path, *hosts)
-        client = stack.enter_context(ringway.connect(",".join(hosts)))
+        hosts = start_cluster(stack, tmp_path)
+        client = stack.enter_context(ringway.connect(address_of(hosts)))
         queue = client.declare("jobs", priorities="weighted", lease=3600, dedup=600)
         backlog = Backlog(queue, 100)
         backlog.pass_burst(queue)
         backlog.check_shares(queue)
-        os.kill(ids[0], signal.SIGKILL)
+        hosts[0].stop()
         backlog.check_shares(queue)
         backlog.drain(queue)

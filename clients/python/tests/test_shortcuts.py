@@ -19,10 +19,18 @@ from typing import Any, Literal
 
 import pytest
 from plane import greeting
-from server import PROGRAM, Proxy, free_port, freeze, serving, until
+from server import (
+    PROGRAM,
+    Proxy,
+    Server,
+    free_port,
+    freeze,
+    serving,
+    start_cluster,
+    until,
+)
 from strangers import stranger
-from test_cluster import CONNECT, FORM, knows_all_hosts, start_hosts
-from test_grpc_page import run_with_services
+from test_cluster import knows_all_hosts
 
 import ringway
 from ringway import shortcut
@@ -341,13 +349,12 @@ def test_closing_does_not_wait_for_a_shortcut(proxy: Proxy, one_port: str, name:
         assert client.open(far).stat()["ready"] == 2
 
 
-def hidden_cluster(stack: ExitStack, at: Path) -> tuple[list[str], list[int]]:
+def hidden_cluster(stack: ExitStack, at: Path) -> list[Server]:
     """Three hosts with the leader first. The addresses that they name accept and never answer."""
-    hosts, ids = start_hosts(stack, at, "abc", "--shard-ports=none", f"--advertise={UNREACHABLE}")
+    hosts = start_cluster(stack, at, "--shard-ports=none", f"--advertise={UNREACHABLE}")
     for host in hosts:
-        stack.enter_context(socket.create_server((UNREACHABLE, host_and_port(host)[1])))
-    run_with_services(CONNECT + FORM, at, *hosts)
-    return hosts, ids
+        stack.enter_context(socket.create_server((UNREACHABLE, host_and_port(host.address)[1])))
+    return hosts
 
 
 def test_no_request_waits_for_a_named_address(
@@ -355,8 +362,8 @@ def test_no_request_waits_for_a_named_address(
 ) -> None:
     monkeypatch.setattr(shortcut, "GIVEN_SECONDS", 3600)
     with ExitStack() as stack:
-        hosts, _ = hidden_cluster(stack, tmp_path)
-        with ringway.connect(hosts[1], connect_timeout=3600) as client:
+        hosts = hidden_cluster(stack, tmp_path)
+        with ringway.connect(hosts[1].address, connect_timeout=3600) as client:
             client.ping()
             queue = client.declare(name_elsewhere(client, "far"))
             with queue.subscribe() as pushed:
@@ -365,7 +372,7 @@ def test_no_request_waits_for_a_named_address(
                 queue.put(b"job")
                 next(pushed).ack()
         # When the leader's address has failed, the follower leads to each shard.
-        with ringway.connect(hosts[1], connect_timeout=3) as client:
+        with ringway.connect(hosts[1].address, connect_timeout=3) as client:
             until(lambda: is_served(client))
             check_no_handoffs(client, 2)
 
@@ -379,34 +386,32 @@ def is_served(client: ringway.Client) -> bool:
 
 def test_a_client_leaves_a_silent_host_behind_one_address_for_all(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts, ids = hidden_cluster(stack, tmp_path)
-        service = stack.enter_context(closing(Proxy(hosts[2])))
+        hosts = hidden_cluster(stack, tmp_path)
+        service = stack.enter_context(closing(Proxy(hosts[2].address)))
         # No heartbeat ends the connection within this test.
         client = stack.enter_context(ringway.connect(service.address, heartbeat=3600))
         jobs = client.declare("jobs", dedup=600)
         jobs.put("before")
         until(lambda: knows_all_hosts(client))
-        service.target = hosts[0]
-        freeze(ids[2])
+        service.target = hosts[0].address
+        freeze(hosts[2].pid)
         jobs.put("after")
         assert [message.payload for message in jobs.take(10)] == [b"before", b"after"]
 
 
 def test_a_host_that_greets_late_is_used_for_its_queues(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts, ids = start_hosts(stack, tmp_path, "abc", "--shard-ports=none")
-        run_with_services(CONNECT + FORM, tmp_path, *hosts)
-        balance = [PROGRAM, "cluster", "balance", "--address", hosts[0]]
-        subprocess.run(balance, check=True, capture_output=True)
-        client = stack.enter_context(ringway.connect(hosts[0]))
-        until(lambda: is_served(client) and hosts[1] in first_greeting(client).shard_hosts)
-        far = name_on(client, first_greeting(client).shard_hosts.index(hosts[1]), "far")
+        hosts = start_cluster(stack, tmp_path, "--shard-ports=none")
+        hosts[0].ask("cluster", "balance")
+        client = stack.enter_context(ringway.connect(hosts[0].address))
+        until(lambda: is_served(client) and hosts[1].address in first_greeting(client).shard_hosts)
+        far = name_on(client, first_greeting(client).shard_hosts.index(hosts[1].address), "far")
 
         async def use() -> None:
-            async with ringway.aio.connect(hosts[0]) as late:
+            async with ringway.aio.connect(hosts[0].address) as late:
                 await late.ping()
-                freeze(ids[1])
-                asyncio.get_running_loop().call_later(0.4, os.kill, ids[1], signal.SIGCONT)
+                freeze(hosts[1].pid)
+                asyncio.get_running_loop().call_later(0.4, os.kill, hosts[1].pid, signal.SIGCONT)
                 queue = await late.declare(far, dedup=600)
                 while not is_direct(late, far) or is_passed_on(way_of(late, far)):
                     await queue.put(b"job")

@@ -16,9 +16,16 @@ from typing import Any
 
 import pytest
 from pools import PATIENCE
-from server import PROGRAM, Proxy, free_port, serving, until
-from test_cluster import CONNECT, FORM, start_hosts
-from test_grpc_page import run_with_services
+from server import (
+    PROGRAM,
+    Proxy,
+    Server,
+    address_of,
+    free_port,
+    serving,
+    start_cluster,
+    until,
+)
 
 import ringway
 from ringway import testing
@@ -240,30 +247,20 @@ def producing(address: str) -> Iterator[Callable[[], None]]:
 
 
 def test_puts_survive_restarts(tmp_path: Path) -> None:
-    port, pids = free_port(), list[int]()
     flags = "--data", str(tmp_path / "data"), "--shard-ports", "none"
-    with ExitStack() as server:
-
-        def start() -> str:
-            return server.enter_context(serving(tmp_path, *flags, port=port, started=pids.append))
-
-        with producing(start()) as progress:
-            for end in (signal.SIGKILL, signal.SIGTERM):
-                progress()
-                os.kill(pids[-1], end)
-                os.waitid(os.P_PID, pids[-1], os.WEXITED | os.WNOWAIT)
-                server.close()
-                start()
+    with Server(tmp_path, *flags) as server, producing(server.address) as progress:
+        for end in (signal.SIGKILL, signal.SIGTERM):
             progress()
+            server.restart(end)
+        progress()
 
 
 def test_puts_survive_a_failover(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts, pids = start_hosts(stack, tmp_path, "abc")
-        run_with_services(CONNECT + FORM, tmp_path, *hosts)
-        with producing(",".join(hosts)) as progress:
+        hosts = start_cluster(stack, tmp_path)
+        with producing(address_of(hosts)) as progress:
             progress()
-            os.kill(pids[0], signal.SIGKILL)
+            hosts[0].stop()
             progress()
 
 

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from server import free_port, serving, until
+from server import free_port, start_hosts, until
 
 import ringway
 from ringway.core.clusters import certain, undisputed
@@ -15,18 +15,15 @@ from ringway.errors import ConnectFailed
 from ringway.settings import host_and_port
 
 
-def start_cluster(stack: ExitStack, at: Path, running: int, listed: int) -> list[str]:
+def start_listed(stack: ExitStack, at: Path, running: int, listed: int) -> list[str]:
     """The addresses of hosts that form their cluster if all that are listed run."""
     port = free_port()
     members = [f"127.0.0.{1 + number}:{port}" for number in range(listed)]
     hosts = []
     for number, member in enumerate(members[:running]):
-        folder = at / str(number)
-        folder.mkdir(parents=True)
-        flags = ["--listen", "127.0.0.1:0", "--data", str(folder / "data")]
-        flags += "--cluster-listen", member, "--cluster-hosts", ",".join(members)
-        hosts.append(stack.enter_context(serving(folder, *flags, "--cluster-log-bytes=131072")))
-    return hosts
+        flags = "--cluster-listen", member, "--cluster-hosts", ",".join(members)
+        hosts += start_hosts(stack, at, str(number), "--listen", "127.0.0.1:0", *flags)
+    return [host.address for host in hosts]
 
 
 def outcome(address: str) -> str:
@@ -41,8 +38,8 @@ def outcome(address: str) -> str:
 
 def test_most_hosts_count_and_a_tie_is_refused(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        one, two = start_cluster(stack, tmp_path / "right", 2, 2)
-        (other,) = start_cluster(stack, tmp_path / "wrong", 1, 1)
+        one, two = start_listed(stack, tmp_path / "right", 2, 2)
+        (other,) = start_listed(stack, tmp_path / "wrong", 1, 1)
         with ringway.connect(one) as client:
             client.declare("jobs")
         until(lambda: "different clusters" in outcome(f"{other},{one}"))
@@ -53,8 +50,8 @@ def test_a_name_leads_past_a_host_that_is_no_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with ExitStack() as stack:
-        hosts = start_cluster(stack, tmp_path / "alone", 1, 2)
-        hosts += start_cluster(stack, tmp_path / "right", 1, 1)
+        hosts = start_listed(stack, tmp_path / "alone", 1, 2)
+        hosts += start_listed(stack, tmp_path / "right", 1, 1)
 
         async def resolve(_loop: object, _host: str, _port: int) -> list[Target]:
             return [(socket.AF_INET, host_and_port(host)) for host in hosts]

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import os
-import signal
-import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -14,33 +10,9 @@ from typing import Any
 
 from pools import PATIENCE
 from project import Project, Result, finished
-from server import PROGRAM, serving, until
+from server import address_of, start_cluster, until
 
 import ringway
-
-
-def form_cluster(stack: ExitStack, at: Path) -> dict[str, int]:
-    """The addresses and the process ids of three hosts. The first one leads."""
-    hosts: list[str] = []
-    pids: list[int] = []
-    for folder in (at / name for name in "abc"):
-        folder.mkdir()
-        flags = ["--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:0"]
-        flags += "--data", str(folder / "data"), "--cluster-log-bytes", "1048576"
-        hosts.append(stack.enter_context(serving(folder, *flags, started=pids.append)))
-
-    def cluster(host: str, *words: str) -> Any:
-        command = [PROGRAM, "cluster", *words, "--address", host, "--json"]
-        return json.loads(subprocess.check_output(command))
-
-    def followers() -> int:
-        return sum(it["role"] == "follower" for it in cluster(hosts[0], "ls")["members"])
-
-    first = cluster(hosts[0], "init")["host"]
-    for host in hosts[1:]:
-        cluster(host, "join", first)
-    until(lambda: followers() == 2, PATIENCE)
-    return dict(zip(hosts, pids, strict=True))
 
 
 def test_each_job_is_stored_once(project: Project, shop: Any, tmp_path: Path) -> None:
@@ -58,8 +30,8 @@ def test_each_job_is_stored_once(project: Project, shop: Any, tmp_path: Path) ->
         until(lambda: len(results) >= wanted or any(it.done() for it in producers), PATIENCE)
 
     with ExitStack() as stack:
-        hosts = form_cluster(stack, tmp_path)
-        project.address = ",".join(hosts)
+        hosts = start_cluster(stack, tmp_path)
+        project.address = address_of(hosts)
         project.client = stack.enter_context(ringway.connect(project.address, timeout=PATIENCE))
         project.configure(address=project.address, timeout=PATIENCE, retries=5)
         pool = project.work(SHOP_SERVER=project.address)
@@ -67,7 +39,7 @@ def test_each_job_is_stored_once(project: Project, shop: Any, tmp_path: Path) ->
             producers = [threads.submit(produce, number) for number in range(4)]
             try:
                 progress()
-                os.kill(next(iter(hosts.values())), signal.SIGKILL)
+                hosts[0].stop()
                 progress()
             finally:
                 is_over.set()
