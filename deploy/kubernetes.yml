@@ -73,7 +73,7 @@ spec:
       containers:
         - name: ringway
           # The image of the Dockerfile, in your registry.
-          image: registry.example.com/ringway:0.1.0
+          image: registry.example.com/ringway:0.2.0
           args:
             - serve
             - --data=/data

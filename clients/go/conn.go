@@ -139,9 +139,6 @@ func dial(ctx context.Context, config *config, address string, to target) (*conn
 	return c, nil
 }
 
-// clientBits names this client and its version in the stream of a greeting.
-const clientBits = 3<<28 | 0<<24 | 1<<16 | 0<<10
-
 func (c *conn) greet(token string, to target) error {
 	body, stream := wire.GreetingBody(token), clientBits|uint32(to.shard+1)
 	if to.isOptional {

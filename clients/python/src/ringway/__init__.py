@@ -11,7 +11,6 @@ with ringway.connect("127.0.0.1:7311") as client:
 
 from __future__ import annotations
 
-from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
@@ -121,8 +120,7 @@ def __getattr__(name: str) -> Any:
     if name in ("aio", "testing"):
         return import_module(f"ringway.{name}")
     if name == "__version__":
-        with suppress(ImportError):  # the sources are used without being installed
-            return import_module("importlib.metadata").version("ringway")
+        return import_module("ringway.version").VERSION
     if name not in __all__:
         raise AttributeError(f"module 'ringway' has no attribute {name!r}")
     homes = (module for module, names in _HOMES.items() if name in names.split())

@@ -39,6 +39,7 @@ from ringway.errors import (
     UnsupportedVersion,
     refusal,
 )
+from ringway.version import VERSION
 
 T = TypeVar("T")
 PAUSE, PAUSE_MAX = 0.05, 5.0
@@ -49,7 +50,8 @@ SLEEPING_MAX = 2048
 """Requests that a server lets sleep for one connection."""
 GREETING_NUMBER = int.from_bytes(b"\r\n\r\n", "little")
 """The number of the greeting is a line break, so that servers of text protocols answer at once."""
-CLIENT = 2 << 28 | 0 << 24 | 1 << 16 | 0 << 10
+_MAJOR, _MINOR, _PATCH = map(int, VERSION.split("."))
+CLIENT = 2 << 28 | _MAJOR << 24 | _MINOR << 16 | _PATCH << 10
 """The bits in the stream of a greeting that name this client and its version."""
 OPTIONAL = 1 << 31
 """The bit in the stream of a greeting that says that the client can do without the connection."""

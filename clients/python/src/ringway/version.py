@@ -1,0 +1,3 @@
+"""The version of this package. scripts/version.sh copies it from Cargo.toml."""
+
+VERSION = "0.2.0"
