@@ -26,7 +26,7 @@ BUILT ?=
 TARGET = $${CARGO_TARGET_DIR:-target}
 
 help: ## list the verbs
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 13
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
 
 setup: ## install a C compiler and Python, if they are missing
 	@scripts/setup.sh
@@ -67,6 +67,13 @@ test-drivers: built ## some tests again: with epoll, and with the ring of Linux 
 .PHONY: dist
 dist: ## an archive, a Debian package and the Python wheel, in target/dist; ARCH=aarch64 for ARM
 	@scripts/dist.sh
+
+.PHONY: image release-check
+image: ## the container image `ringway` from the static program, without a base image
+	@scripts/image.sh
+
+release-check: ## upgrades, packages and long tests, for hours: make release-check PARTS="old data"
+	@tests/release-check/run.sh $(PARTS)
 
 .PHONY: figures
 figures: ## measure everything, and write docs/benchmarks.md and the figures of the README
@@ -243,8 +250,10 @@ contract: built ## the same cases with the workers of all languages: make contra
 django-test:
 	@RINGWAY=$(TARGET)/debug/ringway scripts/django.sh
 
-# Whether the generated code is that of the .proto files: `make proto` has written the sums of both.
+# Whether all parts have one version, and whether the generated code is that of the .proto files:
+# `make proto` has written the sums of both.
 generated:
+	@scripts/version.sh --check
 	@cd proto && sha256sum --check --quiet generate/sums || \
 	  { echo "proto/ has changed since the code was generated: run make proto"; exit 1; }
 

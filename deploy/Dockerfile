@@ -11,14 +11,15 @@ COPY . .
 ARG SOURCE_COMMIT
 RUN cargo build --profile shipped --locked --package ringway
 # The program with the libraries that it loads, the public authorities, and directories for its user.
-RUN mkdir -p /image/data /image/backup /image/tmp \
+RUN mkdir -p /image /owned/data /owned/backup /owned/tmp \
  && strip -o /image/ringway target/shipped/ringway \
  && ldd /image/ringway | grep -o '/[^ ]*' | xargs cp -L --parents -t /image \
- && cp -L --parents -t /image /etc/ssl/certs/ca-certificates.crt \
- && chown 65532:65532 /image/data /image/backup /image/tmp
+ && cp -L --parents -t /image /etc/ssl/certs/ca-certificates.crt
 
+# `make image` runs only this stage, with the static program in place of the first one.
 FROM scratch
 COPY --from=build /image /
+COPY --from=build --chown=65532:65532 /owned /
 USER 65532:65532
 # With pinned shards, all containers of a machine would take the same first CPUs.
 ENV RINGWAY_LISTEN=0.0.0.0:7311 RINGWAY_SHARD_PORTS=none RINGWAY_DATA=/data
