@@ -72,8 +72,10 @@ def engine(tmp_path, monkeypatch):
 
 def leader():
     """Waits until all hosts are healthy, and returns the container of the leader."""
-    # Without systemd, Podman runs no health check by itself.
-    checks = " && ".join(f"podman healthcheck run {name}" for name in CONTAINERS)
+    # podman-compose 1.0 would give the health check to a shell, which the image lacks.
+    lines = Path("compose.yml").read_text().partition("- CMD")[2].partition("interval:")[0]
+    check = " ".join(word for word in lines.split() if word != "-")
+    checks = " && ".join(f"podman exec {name} {check}" for name in CONTAINERS)
     until(lambda: succeeds(checks), 120, pause=1)
 
     def roles():

@@ -68,7 +68,7 @@ def fill(client):
 
 
 def finish(client, name):
-    instance = client.flow("order").instance(name)
+    instance = client.flow("order").run(name)
     instance.signal("approve", "yes")
     message = one(client.open("steps"))
     message.reply(message.payload + b" and sent")
@@ -103,7 +103,7 @@ def check(client):
 
     finish(client, "open")
     for name in ("ended", "open"):
-        assert client.flow("order").instance(name).wait().result == f"paid {name} and sent".encode()
+        assert client.flow("order").run(name).wait().result == f"paid {name} and sent".encode()
 
 
 def upgrade(hosts, end):

@@ -118,11 +118,14 @@ def start_hosts(
     stack: ExitStack, at: Path, names: str, *flags: str, program: str = PROGRAM
 ) -> list[Server]:
     """New hosts for a cluster, which are no members yet. Each letter names the folder of one."""
-    if "--cluster-listen" not in flags:
-        flags += "--cluster-listen", "127.0.0.1:0"
-    flags += ("--cluster-log-bytes=1048576",)
-    hosts = (Server(at / it, f"--data={at / it}/data", *flags, program=program) for it in names)
-    return [stack.enter_context(host) for host in hosts]
+    hosts = []
+    for folder in (at / name for name in names):
+        # The ports of its two shards lie between the one for clients and the one for hosts.
+        port, own = free_port(3), [f"--data={folder}/data", "--cluster-log-bytes=1048576"]
+        if "--cluster-listen" not in flags:
+            own.append(f"--cluster-listen=127.0.0.1:{port + 3}")
+        hosts.append(stack.enter_context(Server(folder, *own, *flags, port=port, program=program)))
+    return hosts
 
 
 def start_cluster(
