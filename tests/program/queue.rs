@@ -202,7 +202,7 @@ fn what_nobody_reads_is_not_acknowledged() {
 }
 
 #[test]
-fn a_purge_names_the_messages_for_later_and_can_drop_them() {
+fn a_purge_and_a_move_name_the_messages_for_later() {
     let server = Server::start(&["--shards=2", "--spin=0s"]);
     server.queue(&["declare", "jobs", "--backoff=1h"]).well();
     server.queue(&["put", "jobs", "later", "--delay=1h"]).well();
@@ -214,6 +214,9 @@ fn a_purge_names_the_messages_for_later_and_can_drop_them() {
     client.nack(&taken, &[taken.all()]).expect("returned");
     let purged = server.queue(&["purge", "jobs"]);
     assert!(purged.stderr.contains("1501 messages for later: --all"), "{purged:?}");
+    server.queue(&["declare", "other"]).well();
+    let moved = server.queue(&["move", "jobs", "other"]);
+    assert!(moved.stderr.contains("1501 messages for later: only ready"), "{moved:?}");
     assert_eq!(
         json(&server.queue(&["purge", "jobs", "--all", "--json"]).well())["messages"],
         1_501

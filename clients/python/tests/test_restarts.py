@@ -6,10 +6,12 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
+from pools import Pool
 from server import Server, until
 
 import ringway
@@ -246,6 +248,50 @@ def test_an_update_is_repeated_if_an_older_release_is_first(server: Server) -> N
         server.restart()
         options = [queue.describe().options for queue in (old, new)]
         assert [(it.lease, it.ttl) for it in options] == [(5, 60), (9, 60)]
+
+
+def test_a_pool_that_is_first_leaves_the_options_to_the_application(
+    server: Server, tmp_path: Path
+) -> None:
+    def restart() -> None:
+        server.restart()
+        pool.wait(lambda: any(it["consumers"] for it in server.ask(*listing)["connections"]))
+
+    with ringway.connect(server.address) as client:
+        pool, listing = Pool(client, server.address, "jobs", tmp_path), ("connection", "ls")
+        pool.queue.delete()
+        jobs = client.declare("jobs", dedup=600)
+        pool.start("def handle(job): pass")
+        try:
+            restart()
+            assert [jobs.put("job", dedup_id="7").duplicate for _ in "12"] == [False, True]
+            # Options that were chosen stay, and so do those under which a message was put.
+            for is_used in (False, True):
+                restart()
+                with ringway.connect(server.address) as other:
+                    other.open("jobs").put("job") if is_used else other.declare("jobs", lease=60)
+                    with pytest.raises(ringway.Conflict):
+                        other.declare("jobs", lease=90)
+        finally:
+            pool.stop()
+
+
+def test_so_does_a_pool_that_still_imports_its_code(server: Server, tmp_path: Path) -> None:
+    def is_declared() -> bool:
+        with suppress(ringway.NoSuchQueue, ringway.Conflict):
+            client.open("jobs").stat()
+            client.declare("jobs", lease=60)
+            return True
+        return False
+
+    with ringway.connect(server.address) as client:
+        pool = Pool(client, server.address, "jobs", tmp_path)
+        pool.queue.delete()
+        pool.start("import time; time.sleep(600)", "--drain=1s")
+        try:
+            pool.wait(is_declared)
+        finally:
+            pool.stop()
 
 
 def test_a_restored_queue_still_has_strict_declarations(server: Server) -> None:

@@ -124,6 +124,7 @@ pub fn run(session: &mut Session, arguments: &MoveArguments) -> Outcome {
     if let Some(count @ 1..) = dropped().zip(before).map(|(now, then)| now.saturating_sub(then)) {
         ringway_command::remark!("{} was full, and has dropped {}", arguments.to, counted(count));
     }
+    crate::show::remark_later(session, from, &arguments.from, "only ready messages move");
     report(session, moved, &format!("moved from {} to {}", arguments.from, arguments.to))
 }
 

@@ -74,13 +74,18 @@ pub fn purge(session: &mut Session, PurgeArguments { name, all }: &PurgeArgument
     let waiting = if *all { remove_waiting(&session.client, queue) } else { Ok(0) };
     let removed = waiting.map_err(failure)? + session.client.purge(queue).map_err(failure)?;
     report_removed(session, name, removed, "purged from")?;
-    // The purge has succeeded, also if this request fails.
+    let remedy = if *all { "repeat the command" } else { "--all drops these too" };
+    remark_later(session, queue, name, remedy);
+    Ok(())
+}
+
+/// Says that a command has left the delayed and scheduled messages of a queue.
+pub fn remark_later(session: &Session, queue: QueueId, name: &str, remedy: &str) {
+    // The command has succeeded, also if this request fails.
     let figures = session.client.stat_queue(queue).unwrap_or_default();
     if let left @ 1.. = figures.sum("delayed") + figures.sum("scheduled") {
-        let remedy = if *all { "repeat the command" } else { "--all drops these too" };
         ringway_command::remark!("{name} still has {} for later: {remedy}", counted(left));
     }
-    Ok(())
 }
 
 /// Removes the delayed and scheduled messages of all groups, and returns their number.

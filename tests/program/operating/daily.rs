@@ -181,6 +181,7 @@ fn a_watcher_sees_its_queues_without_payloads_and_changes_nothing() {
         ("POST queues/orders.dead/take", json!({})),
         ("POST queues/orders/messages", json!({ "payload": "" })),
         ("POST jobs/orders/retry?id=job-0", json!({})),
+        ("GET jobs/orders?id=job-0&wait_ms=10", Value::Null),
         ("POST failures/retry?queue=orders", first.clone()),
         ("POST failures/delete?queue=orders", first.clone()),
         ("GET definitions", json!({})),

@@ -13,6 +13,7 @@ use ringway_workflows::{Refused, SUFFIX};
 
 use crate::clock::Now;
 use crate::log::changes::Change;
+use crate::log::events::Event;
 use crate::state::catalog::{before_lift, defaults_for, fit};
 use crate::state::features::{JSON_BYTES_MAX, TOO_LONG};
 use crate::store::Store;
@@ -37,10 +38,14 @@ impl Store {
 
     /// Returns the definition that a queue has after a declaration, without changing anything.
     /// Of an existing queue, only the options that the patch names have to match.
+    ///
+    /// A pool that starts before its application creates the queue with the defaults. Until the
+    /// first message, a declaration that `may_alter` it can still give it other options.
     pub fn resolve_declaration(
         &self,
         name: &QueueName,
         patch: &Patch,
+        may_alter: bool,
     ) -> Result<Definition, Refused> {
         let defaults = self.default_definition(name);
         let Ok(id) = self.open(name.as_str()) else { return self.resolve(name, &defaults, patch) };
@@ -56,7 +61,8 @@ impl Store {
                 .filter(|it| ![it.of(&old), it.of(&unlifted)].contains(&it.of(&new)))
                 .map(|it| format!("{} {} instead of {}", it.name, it.of(&old), it.of(&new))),
         );
-        if differences.is_empty() {
+        let is_new = old == defaults && self.catalog.get(id)?.counters.puts == 0;
+        if differences.is_empty() || may_alter && is_new && self.has_pool(id) {
             return Ok(new);
         }
         let sentence = format!(
@@ -65,6 +71,14 @@ impl Store {
             differences.join(", ")
         );
         Err(Refused { code: Code::Conflict, sentence })
+    }
+
+    /// A pool that still loads its code has no subscription, but waits for cancelled jobs.
+    fn has_pool(&self, id: QueueId) -> bool {
+        let slot = id.slot() as u32;
+        let mut groups = self.catalog.at(slot).groups.iter();
+        self.sleepers.first_of(&(slot, Event::Watched)).is_some()
+            || groups.any(|(group, _)| self.other_pool((id, group, 0), &[]).is_some())
     }
 
     /// Returns a definition with the values of a patch, if a queue with this name can have it.

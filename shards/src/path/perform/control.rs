@@ -5,7 +5,7 @@ use std::rc::Rc;
 use ringway_jobs::operations::Operation;
 use ringway_jobs::queues::Ask as OfQueue;
 use ringway_jobs::words::{
-    Ask, Attributes, FullSchedule, LabelledJob, List, Next, Page, from_json, to_json,
+    Ask, Attributes, FullSchedule, LabelledJob, List, Next, Page, Wait, from_json, to_json,
 };
 use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Rejection, Reply};
 use ringway_workflows::Refused;
@@ -31,6 +31,11 @@ pub(super) const NEW_SETTINGS: Rejection = Rejection::new(
 const ONLY_OWN_JOBS: Rejection = Rejection::new(
     Code::Forbidden,
     "the user lacks the permission 'watch', 'take' or 'administer' for this queue",
+);
+
+const ONLY_WATCHES: Rejection = Rejection::new(
+    Code::Forbidden,
+    "the permission 'watch' only shows the jobs of others: this needs 'take' or 'administer'",
 );
 
 impl Performer {
@@ -188,6 +193,14 @@ impl Performer {
             let store = self.stores.get(queue);
             match ask {
                 Ask::Show(_) if self.watches(user, queue) => {}
+                // A user who watches can see that the job exists.
+                Ask::Wait(Wait { id, found: false, .. }) | Ask::Cancel(id) | Ask::Retry(id)
+                    if self.watches(user, queue) =>
+                {
+                    if store.job(queue, id, self.now)?.owner.as_deref() != Some(&*owner) {
+                        return Err(ONLY_WATCHES);
+                    }
+                }
                 Ask::Show(id) | Ask::Cancel(id) | Ask::Retry(id) => {
                     store.check_owner(queue, id, &owner, self.now)?;
                 }

@@ -88,7 +88,9 @@ impl Performer {
                 self.gate.check(user, None, name)?;
                 let store = self.stores.get(self.stores.partitions().id_named(name));
                 let old = store.open(name).and_then(|queue| store.definition_of(queue)).ok();
-                (&**name, old, store.resolve_declaration(&QueueName::new(name)?, options)?)
+                let may_alter = self.gate.may(user, Permission::Administer, name);
+                let new = store.resolve_declaration(&QueueName::new(name)?, options, may_alter)?;
+                (&**name, old, new)
             }
         };
         // A user who may use a queue may also declare it as it is.
