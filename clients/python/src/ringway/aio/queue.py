@@ -112,6 +112,8 @@ class Queue(Source, Scheduled):
         self._was_found = False
         self._dataset: int | None = None
         self._options = options
+        self._named: dict[str, Any] = {}
+        """The options that the program has given."""
         self._updated: dict[str, Any] = {}
         """The options that replace those of another program after a restart."""
         self._controls: dict[str, Any] = {}
@@ -420,9 +422,7 @@ class Queue(Source, Scheduled):
     async def declare(self, patch: dict[str, Any]) -> None:
         """Creates or finds the queue, with options that are the fields of a request."""
         losses = self._carrier.engine.losses
-        request = requests.patch(FIRST_PARTITION, "declare", {"name": self.name, "options": patch})
-        request = replace(request, partition=self._carrier.engine.partition_of(self.name))
-        if patch and (defined := await self._carrier.call(request)):
+        if patch and (defined := await self._carrier.call(self._declaration(patch))):
             self._place, self._was_found = _Place(defined["queue"], losses), True
             self._dataset = self._carrier.engine.dataset
             self._remember(patch, defined["options"])
@@ -432,6 +432,10 @@ class Queue(Source, Scheduled):
         self._options = options_of(values) if values else None
         await self.find()
         await self.configure(only(patch, features=True))
+
+    def _declaration(self, patch: dict[str, Any]) -> Request[Any]:
+        request = requests.patch(FIRST_PARTITION, "declare", {"name": self.name, "options": patch})
+        return replace(request, partition=self._carrier.engine.partition_of(self.name))
 
     async def declare_or_update(self, patch: dict[str, Any]) -> None:
         """Like :meth:`declare`, but changes the given options if the queue has other values."""
@@ -444,7 +448,8 @@ class Queue(Source, Scheduled):
 
     def _remember(self, patch: dict[str, Any], result: dict[str, Any]) -> None:
         """Keeps the result of a patch for a server that loses its queues."""
-        if only(patch, features=False):
+        if named := only(patch, features=False):
+            self._named |= named
             self._updated = {name: patch.get(name, it) for name, it in self._updated.items()}
             level = patch.get("level", self._options.level if self._options else None)
             self._options = options_of(values_of(only(result, features=False)) | {"level": level})
@@ -530,6 +535,10 @@ class Queue(Source, Scheduled):
                     with suppress(Forbidden, InvalidOption, Unsupported):
                         alter = requests.patch(number, "alter", self._updated)
                         await self._carrier.call(alter, deadline)
+                elif self._named:
+                    # The server accepts this if that program is a pool, and had no options.
+                    with suppress(Conflict, Forbidden, InvalidOption, Unsupported):
+                        await self._carrier.call(self._declaration(self._named), deadline)
             place, dataset = _Place(number, losses), self._carrier.engine.dataset
             for restore in list(self._restored.values()):
                 # The group exists with other flags, or only another user may set the controls.
