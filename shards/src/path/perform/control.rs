@@ -197,9 +197,8 @@ impl Performer {
                 Ask::Wait(Wait { id, found: false, .. }) | Ask::Cancel(id) | Ask::Retry(id)
                     if self.watches(user, queue) =>
                 {
-                    if store.job(queue, id, self.now)?.owner.as_deref() != Some(&*owner) {
-                        return Err(ONLY_WATCHES);
-                    }
+                    let job = store.job(queue, id, self.now)?;
+                    job.owner.filter(|it| *it == *owner).ok_or(ONLY_WATCHES)?;
                 }
                 Ask::Show(id) | Ask::Cancel(id) | Ask::Retry(id) => {
                     store.check_owner(queue, id, &owner, self.now)?;
