@@ -85,7 +85,7 @@ impl Script for Workflows {
                     None => turn.rest(),
                 }
             }
-            (Asking::Step(_), Reply::Refused { .. }) => turn.rest(),
+            (_, Reply::Refused { .. }) => turn.rest(),
             _ => {}
         }
     }
