@@ -304,17 +304,25 @@ fn report_text(report: &Report) -> String {
     for Damage { path, what, .. } in &report.warnings {
         text += &format!("warning: {}: {what}\n", path.display());
     }
-    for (number, partition) in report.partitions.iter().enumerate() {
-        if !partition.is_whole {
-            text += &format!(
-                "partition {number}: {} with {} can be recovered\n",
-                entries(partition.entries),
-                several(partition.messages, "message"),
-            );
-        }
+    let damaged = report.partitions.iter().enumerate().filter(|(_, it)| !it.is_whole);
+    // A lost log may concern hundreds of partitions, most of which never had a queue.
+    let (empty, others): (Vec<_>, Vec<_>) = damaged.partition(|(_, it)| it.entries == 0);
+    for (number, partition) in others {
+        text += &format!(
+            "partition {number}: {} with {} can be recovered\n",
+            entries(partition.entries),
+            several(partition.messages, "message"),
+        );
     }
-    let whole = report.partitions.iter().filter(|partition| partition.is_whole);
-    text + &format!("{}\n", summary(whole.map(|it| (it.entries, it.messages))))
+    if !empty.is_empty() {
+        let partitions = several(empty.len() as u64, "partition");
+        text += &format!("no entry can be recovered in {partitions}\n");
+    }
+    let whole = Vec::from_iter(report.partitions.iter().filter(|partition| partition.is_whole));
+    if !whole.is_empty() {
+        text += &format!("{}\n", summary(whole.iter().map(|it| (it.entries, it.messages))));
+    }
+    text
 }
 
 /// `1 entry`, `2 entries`.

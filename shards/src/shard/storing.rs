@@ -39,7 +39,8 @@ const MEMBER_FULL: Rejection = Rejection::new(
 );
 const LOST: Rejection = Rejection::new(
     Code::ResourceExhausted,
-    "files of the server's data directory were deleted, so a restart would lose puts: see its log",
+    "files of the server's data directory were deleted, so a restart would lose puts: put back \
+     those that its log names",
 );
 const BEHIND: Rejection =
     Rejection::new(Code::Overloaded, "the disk of the server is slower than the puts");

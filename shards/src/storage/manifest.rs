@@ -104,6 +104,6 @@ impl Manifest {
 
 /// Describes a file that a directory lacks.
 pub(super) fn missing_file(folder: &Path, file: &FileHeader) -> StorageError {
-    let (path, what) = (folder.join(file_name(file)), "this file is missing".to_owned());
-    StorageError::Damaged { path, offset: 0, what }
+    let what = "this file is missing: if files were moved away, put all of them back".to_owned();
+    StorageError::Damaged { path: folder.join(file_name(file)), offset: 0, what }
 }

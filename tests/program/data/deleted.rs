@@ -37,6 +37,32 @@ fn a_missing_directory_or_log_is_named_and_refuses_puts_until_it_is_back() {
 }
 
 #[test]
+fn a_start_without_its_logs_asks_for_them() {
+    let (data, elsewhere) = (Data::new(), Data::new());
+    let path = data.path().to_str().expect("text");
+    let move_logs = |from: &Data, to: &Data| {
+        let files = fs::read_dir(from.path()).expect("it exists").flatten();
+        for log in files.filter(|it| it.file_name().to_string_lossy().starts_with("log-")) {
+            fs::rename(log.path(), to.path().join(log.file_name())).expect("the test's own files");
+        }
+    };
+    let server = data.serve(&["--shards=1"]);
+    server.queue(&["declare", "jobs"]).well();
+    server.queue(&["put", "jobs", "kept"]).well();
+    server.signal("TERM");
+    server.ended();
+    move_logs(&data, &elsewhere);
+    let refused = run(&["serve", "--listen=127.0.0.1:0", "--shards=1", "--data", path]);
+    assert!(refused.stderr.contains("put all of them back"), "{refused:?}");
+    let checked = run(&["data", "check", path]);
+    assert!(checked.stdout.contains("no entry can be recovered in 256 part"), "{checked:?}");
+    assert!(!checked.stdout.contains("no damage"), "{checked:?}");
+    move_logs(&elsewhere, &data);
+    let server = data.serve(&["--shards=1"]);
+    assert_eq!(server.queue(&["take", "jobs"]).well(), "kept\n");
+}
+
+#[test]
 fn a_key_that_is_not_there_yet_ends_the_server_with_a_code_for_a_restart() {
     let folder = Data::new();
     let path = folder.path().to_str().expect("text");
