@@ -72,6 +72,10 @@ pub fn run(session: &mut Session, arguments: &StartArguments) -> Outcome {
     if session.json {
         session.document(&json!(state))?;
     }
+    if let Some(why) = failed_step(&state).filter(|_| state.state == "done") {
+        let news = format!("{name} {id} has caught a failure: {why}");
+        ringway_command::remark!("{}", terminal::line(&news));
+    }
     match state.state.as_str() {
         "done" if session.json => Ok(()),
         "done" => print_result(&state.result, &state.result_base64, arguments.raw),
@@ -127,9 +131,16 @@ fn is_outage(error: &Error) -> bool {
 /// The failure of a wait, with the reason for which the instance does not continue.
 fn without_result(state: &WorkflowState, how: &str) -> Failure {
     let WorkflowState { workflow, id, stuck, .. } = state;
-    let why = stuck.as_ref().map_or(String::new(), |why| format!(": {why}"));
+    let why = stuck.clone().or_else(|| failed_step(state));
+    let why = why.map_or(String::new(), |why| format!(": {why}"));
     let sentence = terminal::line(&format!("{workflow} {id} {how}{why}"));
     Failure::failed(sentence, terminal::line(&format!("see `ringway flow show {id}`")))
+}
+
+/// Returns the name and the error of the first step that has failed.
+fn failed_step(state: &WorkflowState) -> Option<String> {
+    let step = state.steps.iter().find(|step| step.state == "failed")?;
+    Some(format!("{}: {}", step.name, step.reason.as_ref()?))
 }
 
 /// Prints the bytes of the result. For a terminal, they become one line unless `raw` is set.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ringway_jobs::operations::Operation;
-use ringway_protocol::name::REPORTS;
+use ringway_protocol::name::{REPLIES_PREFIX, REPORTS};
 use ringway_protocol::{Code, Frame, Kind, Permission, QueueId, Rejection};
 
 use super::failures::Failures;
@@ -38,6 +38,11 @@ const NOT_TAKE: Rejection =
     Rejection::new(Code::Forbidden, "the user lacks the permission 'take' for this queue");
 const NOT_ADMINISTER: Rejection =
     Rejection::new(Code::Forbidden, "the user lacks the permission 'administer' for this queue");
+const NOT_CALLER: Rejection = Rejection::new(
+    Code::Forbidden,
+    "the user may not use this queue for results: a call needs the permissions 'take' and \
+     'administer' for ringway-replies",
+);
 const NOT_CHANGE_CLUSTER: Rejection = Rejection::new(
     Code::Forbidden,
     "changing the cluster needs the permission 'operate', and 'administer' for all queues",
@@ -294,6 +299,11 @@ impl Gate {
             return Ok(());
         }
         Err(match permission {
+            None | Some(Permission::Take | Permission::Administer)
+                if name.starts_with(REPLIES_PREFIX) =>
+            {
+                NOT_CALLER
+            }
             None => NO_PERMISSION,
             Some(Permission::Put) => NOT_PUT,
             Some(Permission::Take) => NOT_TAKE,

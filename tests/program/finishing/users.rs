@@ -53,6 +53,15 @@ fn a_reply_queue_belongs_to_its_user() {
 }
 
 #[test]
+fn a_caller_is_told_which_permissions_it_lacks() {
+    let (_server, [a, caller], _folder) = serve([A, "caller --put a"]);
+    a.declare("a", None).expect("made");
+    let jobs = caller.open("a").expect("it may put");
+    let error = caller.request(jobs, b"job", Duration::from_secs(60)).expect_err("refused");
+    assert!(error.to_string().contains("'administer' for ringway-replies"), "{error}");
+}
+
+#[test]
 fn the_server_answers_only_where_the_producer_or_the_consumer_may_put() {
     let reader = "reader --put a --take b";
     let (_server, [a, b, reader, both], _folder) = serve([A, B, reader, "both --take a --put b"]);

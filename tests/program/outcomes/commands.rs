@@ -141,6 +141,20 @@ fn a_wait_for_an_instance_says_why_it_has_no_result() {
 }
 
 #[test]
+fn a_wait_for_an_instance_names_a_failure_that_was_caught() {
+    let server = served();
+    let client = server.client();
+    for (cancel, code) in [(false, 0), (true, 1)] {
+        let undo = format!("[undo]\nafter_failure = 'work'\ndelay = '1ms'\ncancel = {cancel}\n");
+        client.workflow("order").define(&format!("{ONE_STEP}{undo}")).expect("defined");
+        let caller = spawn(&server, "flow start order --wait", b"input");
+        reject(&client, "jobs", "no such card", "");
+        let said = Finished::new(output(caller));
+        assert!(said.code == Some(code) && said.stderr.contains("work: no such card"), "{said:?}");
+    }
+}
+
+#[test]
 fn names_of_files_need_not_be_text() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = |name: &[u8]| folder.path().join(OsStr::from_bytes(name));
