@@ -95,8 +95,9 @@ impl Server {
         ask(host, socket, request, CHANGE_TIME)
     }
 
-    /// Fails if the address names hosts of different clusters. Silent hosts do not count.
-    pub fn check_one_cluster(&self) -> Result<(), Failure> {
+    /// Fails if the address names hosts of different clusters. Silent hosts do not count, and
+    /// are asked last from now on.
+    pub fn of_one_cluster(self) -> Result<Self, Failure> {
         let request = self.request(Method::GET, "", String::new())?;
         let options = Options { connect_timeout: COMPARISON_TIME, ..self.options.clone() };
         let cluster_of = |host| {
@@ -115,7 +116,10 @@ impl Server {
             asked.into_iter().filter_map(|it| it.join().expect("asking does not panic")).collect()
         });
         if found.iter().all(|(_, id)| *id == found[0].1) {
-            return Ok(());
+            let mut hosts = Vec::from_iter(self.address.split(','));
+            hosts.sort_by_key(|host| found.iter().all(|(member, _)| member != host));
+            let address = hosts.join(",");
+            return Ok(Self { address, ..self });
         }
         let each: Vec<_> =
             found.iter().map(|(host, id)| format!("{host} is in {}", plain_text(id))).collect();

@@ -133,6 +133,7 @@ pub fn member_address(text: &str) -> Result<String, String> {
 /// Carries out one verb.
 pub fn run(arguments: &ClusterArguments) -> Outcome {
     let server = Server::new(&arguments.server, arguments.patience);
+    let server = server.and_then(Server::of_one_cluster);
     let status = match server.and_then(|server| carry_out(&server, &arguments.verb)) {
         Err(failure) if arguments.json => {
             return print_document(&failure.document()).and(Err(failure));
@@ -165,7 +166,6 @@ pub fn run(arguments: &ClusterArguments) -> Outcome {
 
 fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
     let has_leader = |status: &ClusterStatus| !status.leader.is_empty();
-    server.check_one_cluster()?;
     match verb {
         Verb::Ls => server.status(),
         Verb::Init => wait(server, server.change("init", &json!({}))?, has_leader),
