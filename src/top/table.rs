@@ -206,7 +206,7 @@ fn queue(name: &str, queue: &Subject<'_>, cause: Option<Cause>) -> Vec<Cell> {
         Cell::Text(name.to_owned()),
         Cell::Count(queue.get("ready")),
         Cell::Count(queue.get("leased")),
-        Cell::Count(queue.get("delayed") + queue.get("scheduled")),
+        Cell::Count(queue.get("delayed") + queue.get("scheduled") + queue.get("blocked")),
         Cell::Seconds(queue.get("oldest_age_ms") / 1e3),
         Cell::Count(queue.rate("puts")),
         Cell::Count(queue.rate("acks")),

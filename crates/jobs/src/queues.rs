@@ -12,6 +12,11 @@ pub const SENT: &str = "sqs:sent";
 /// Begins an id in that header which a FIFO queue completes with the sequence, in hexadecimal.
 pub const UNNUMBERED: &str = "################";
 
+/// The label of a queue with the time of its creation.
+pub const CREATED: &str = "CreatedTimestamp";
+/// The label with the time of its last change.
+pub const MODIFIED: &str = "LastModifiedTimestamp";
+
 /// A request about a queue.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringway_jobs::Recurrence;
 use ringway_jobs::definition::{Definition, Patch, Value};
+use ringway_jobs::queues::{self, CREATED, MODIFIED, Settings};
 use ringway_jobs::words::{Ask, Attributes, Defined, FullRule, FullSchedule, List, Page, Rule};
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
 use ringway_protocol::name::is_internal;
@@ -38,6 +39,17 @@ pub struct Queue {
     groups: BTreeMap<String, Group>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     schedules: BTreeMap<String, Schedule>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sqs: Option<Sqs>,
+}
+
+/// The settings that only SQS gives to a queue.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Sqs {
+    retries_by_timeout: Option<bool>,
+    /// Its attributes and tags, without the times that each server keeps for itself.
+    labels: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -79,6 +91,7 @@ enum Step {
     Define(String),
     Bind(String),
     Control(Ask),
+    Sqs(Sqs),
 }
 
 /// Returns the file for the queues with a prefix, unless there are more than `most`.
@@ -138,7 +151,7 @@ pub async fn plan<S: Server>(server: &S, text: &str) -> Result<Vec<Change>, S::E
         Step::Declare(it) => {
             u8::from(it.get("dead_letters").is_some_and(|to| *to != Value::from("")))
         }
-        Step::Group(..) | Step::Define(_) => 2,
+        Step::Group(..) | Step::Define(_) | Step::Sqs(_) => 2,
         Step::Bind(_) | Step::Control(_) => 3,
     });
     Ok(changes)
@@ -169,8 +182,20 @@ impl Change {
                 .await
                 .map(|IgnoredAny| ()),
             Step::Control(ask) => control(server, queue, ask).await.map(|IgnoredAny| ()),
+            Step::Sqs(Sqs { retries_by_timeout, labels }) => {
+                let mut all = of_sqs(server, queue).await?;
+                let settings = &mut all.settings;
+                settings.labels.extend(labels.clone());
+                settings.retries_by_timeout =
+                    retries_by_timeout.unwrap_or(settings.retries_by_timeout);
+                control(server, queue, &Ask::Queue(queues::Ask::Define(all))).await
+            }
         }
     }
+}
+
+async fn of_sqs<S: Server>(server: &S, queue: QueueId) -> Result<queues::Definition, S::Error> {
+    control(server, queue, &Ask::Queue(queues::Ask::Definition {})).await
 }
 
 /// Returns the patterns of all queues.
@@ -216,6 +241,10 @@ pub async fn read<S: Server>(
         groups,
         ..Queue::default()
     };
+    // SQS does not serve spread queues.
+    if !matches!(queue.options.get("spread"), Some(Value::Number(2..))) {
+        queue.sqs = Sqs::of(of_sqs(server, id).await?.settings);
+    }
     let mut list = Some(List::default());
     while let Some(next) = list {
         let page: Page = control(server, id, &Ask::Schedules(next)).await?;
@@ -256,8 +285,8 @@ impl Queue {
         };
         let present = present.unwrap_or_else(new);
         let wanted = Definition::default().patched(&present.options)?.patched(&self.options)?;
-        if wanted.options.spread > 1 && wanted.has_features() {
-            return Err("a spread queue cannot have the options of job control".into());
+        if wanted.options.spread > 1 && (wanted.has_features() || self.sqs.is_some()) {
+            return Err("a spread queue cannot have the options of job control or SQS".into());
         }
         let wanted = wanted.values();
         let differs = |option: &&str| wanted.get(option) != present.options.get(option);
@@ -274,6 +303,7 @@ impl Queue {
             steps.push((text, Step::Declare(changed)));
         }
         self.add_groups(name, &present, is_new, &mut steps);
+        steps.extend(self.sqs.and_then(|it| it.step_from(name, present.sqs.unwrap_or_default())));
         if let Some(text) = self.workflow.filter(|it| Some(it) != present.workflow.as_ref()) {
             let flow =
                 name.strip_suffix(SUFFIX).ok_or("the queue of a workflow ends with .flow")?;
@@ -336,6 +366,26 @@ impl Queue {
             let text = format!("leave {name} without the group {DEFAULT_GROUP}");
             steps.push((text, Step::Group(DEFAULT_GROUP.into(), GroupOperation::Delete)));
         }
+    }
+}
+
+impl Sqs {
+    fn of(Settings { retries_by_timeout, mut labels, .. }: Settings) -> Option<Self> {
+        labels.retain(|name, _| ![CREATED, MODIFIED].contains(&name.as_str()));
+        (retries_by_timeout || !labels.is_empty())
+            .then_some(Self { retries_by_timeout: Some(retries_by_timeout), labels })
+    }
+
+    /// Returns the step that leads to these settings, unless the queue has them.
+    fn step_from(mut self, name: &str, present: Self) -> Option<(String, Step)> {
+        let retries = present.retries_by_timeout.unwrap_or_default();
+        self.retries_by_timeout.take_if(|wanted| *wanted == retries);
+        self.labels.retain(|label, wanted| present.labels.get(label) != Some(wanted));
+        let flag = self.retries_by_timeout.map(|it| format!("retries_by_timeout {it}"));
+        let labels = self.labels.iter().map(|(label, value)| format!("{label} {value:.80}"));
+        let changes = Vec::from_iter(labels.chain(flag)).join(", ");
+        (!changes.is_empty())
+            .then(|| (format!("set for SQS in {name}: {changes}"), Step::Sqs(self)))
     }
 }
 

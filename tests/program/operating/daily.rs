@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::{column, document, fail_jobs, shell};
 use crate::cluster::Cluster;
 use crate::command::Server;
+use crate::http::exchange;
 use crate::outcomes::{ask_as, wait_for_ready};
 use crate::users::Users;
 use crate::waiting::until;
@@ -137,6 +138,53 @@ fn definitions_reach_another_server_and_are_previewed() {
     let short = "[queues.audit]\ngroups.second = {}\nschedules.nightly.cron = '0 4 1 1 *'";
     apply(&one, short, "--yes").well();
     assert_eq!(export(&one), file.replace("0 3 1 1", "0 4 1 1"));
+}
+
+#[test]
+fn the_attributes_and_tags_of_sqs_reach_another_server() {
+    let [one, other] = [(); 2].map(|()| Server::start(&["--shards=2", "--spin=0s"]));
+    let sqs = |server, action: &str, body: Value| -> Value {
+        let body = body.to_string();
+        let head = format!("x-amz-target: AmazonSQS.{action}\r\ncontent-length: {}", body.len());
+        let kind = "content-type: application/x-amz-json-1.0";
+        let response =
+            exchange(server, &format!("POST / HTTP/1.0\r\n{head}\r\n{kind}\r\n\r\n{body}"));
+        serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1).expect(&response)
+    };
+    let attributes =
+        json!({ "FifoQueue": "true", "ContentBasedDeduplication": "true", "DelaySeconds": "60" });
+    let tags = json!({ "team": "grün" });
+    let create = json!({ "QueueName": "a.fifo", "Attributes": attributes, "tags": tags });
+    let url = sqs(&one, "CreateQueue", create)["QueueUrl"].clone();
+    let file = shell(&one, "ringway export").well();
+    let apply = |text: &str| shell(&other, &format!("ringway apply - --yes <<'END'\n{text}\nEND"));
+    apply(&file).well();
+    let names = ["FifoQueue", "ContentBasedDeduplication", "DelaySeconds"];
+    let read = json!({ "QueueUrl": url, "AttributeNames": names });
+    assert_eq!(sqs(&other, "GetQueueAttributes", read)["Attributes"], attributes);
+    assert_eq!(sqs(&other, "ListQueueTags", json!({ "QueueUrl": url }))["Tags"], tags);
+    assert_eq!(shell(&other, "ringway export").well(), file);
+    assert_eq!(apply(&file).well(), "");
+    let changed = apply("[queues.'a.fifo'.sqs]\nlabels.DelaySeconds = '5'").well();
+    assert_eq!(changed, "set for SQS in a.fifo: DelaySeconds 5\n");
+    assert_eq!(shell(&other, "ringway export").well(), file.replace("\"60\"", "\"5\""));
+}
+
+#[test]
+fn the_overview_counts_messages_behind_their_key_and_long_payloads() {
+    let server = Server::start(&["--shards=1", "--spin=0s"]);
+    let keyed = "seq 200 | ringway queue put jobs --key k";
+    let long = "head -c 1000000 /dev/zero | ringway queue put jobs - --raw";
+    shell(&server, &format!("ringway queue declare jobs; {keyed}; {long}")).well();
+    let overview = |query| ask_as(&server, "", &format!("GET overview{query}"), &Value::Null);
+    let figures = &overview("")["queues"][0]["figures"];
+    assert_eq!([&figures["ready"], &figures["blocked"]], [2, 199]);
+    assert!(figures["held_bytes"].as_u64() > Some(1_000_000), "{figures}");
+    server.queue(&["declare", "first"]).well();
+    until("the sums have them", || {
+        let rest = &overview("?sort=name&limit=1")["rest"];
+        rest["later"] == 199 && rest["bytes"] == figures["held_bytes"]
+    });
 }
 
 #[test]

@@ -135,11 +135,12 @@ fn a_forgotten_pause() {
 #[test]
 fn a_forgotten_group() {
     let server = served("");
-    for words in ["group create jobs audit", "put jobs a", "take jobs --ack"] {
+    for words in ["group create jobs audit", "put jobs a b --key k"] {
         shell(&server, &format!("ringway queue {words}")).well();
     }
+    shell(&server, "ringway queue take jobs --ack; ringway queue take jobs --ack").well();
     std::thread::sleep(Duration::from_secs(59));
-    run_remedy(&server, &reported(&server, "stuck", "group audit of jobs has 1 waiting message"));
+    run_remedy(&server, &reported(&server, "stuck", "group audit of jobs has 2 waiting messages"));
     first_entry(&server, None);
 }
 

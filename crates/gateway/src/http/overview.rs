@@ -15,14 +15,16 @@ use serde_json::{Map, Value, json};
 /// The rows of each list, unless the request says another number.
 const ROWS: u32 = 50;
 
-const OF_QUEUE: [&str; 9] = [
+const OF_QUEUE: [&str; 11] = [
     "ready",
     "leased",
+    "blocked",
     "delayed",
     "scheduled",
     "messages",
     "oldest_age_ms",
     "live_bytes",
+    "held_bytes",
     "puts",
     "acks",
 ];
@@ -155,11 +157,9 @@ async fn row_of(queues: &Queues, queue: &Ranked) -> Result<(Value, Figures), Ref
 pub fn rest_of<'a>(all: Totals, listed: impl Iterator<Item = &'a Figures>) -> Totals {
     let rest = listed.fold(all, |rest, figures| {
         let of = |name| figures.iter().find(|it| it.0 == name).map_or(0, |it| it.1);
-        let (ready, leased, bytes) = (of("ready"), of("leased"), of("live_bytes"));
-        rest.zip(
-            Totals { queues: 1, ready, leased, later: of("delayed") + of("scheduled"), bytes },
-            u64::saturating_sub,
-        )
+        let (ready, leased, bytes) = (of("ready"), of("leased"), of("held_bytes"));
+        let later = of("delayed") + of("scheduled") + of("blocked");
+        rest.zip(Totals { queues: 1, ready, leased, later, bytes }, u64::saturating_sub)
     });
     // The figures were read a moment after the sums.
     if rest.queues == 0 { Totals::default() } else { rest }

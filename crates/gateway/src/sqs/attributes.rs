@@ -5,6 +5,7 @@ use super::fault::{Fault, Kind};
 use super::message::is_text;
 use super::{Call, MESSAGE_BYTES_MAX, name_in};
 use ringway_jobs::definition::{FIFO_DEDUP_MS, FIFO_SUFFIX};
+pub use ringway_jobs::queues::{CREATED, MODIFIED};
 use ringway_jobs::queues::{Definition, Settings};
 use ringway_protocol::QueueId;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
@@ -15,8 +16,6 @@ const RETENTION_SECONDS_MAX: u64 = 1_209_600;
 /// Bytes of the value of an attribute.
 const VALUE_BYTES_MAX: usize = 20 << 10;
 
-pub const CREATED: &str = "CreatedTimestamp";
-pub const MODIFIED: &str = "LastModifiedTimestamp";
 pub const POLICY: &str = "Policy";
 pub const REDRIVE: &str = "RedrivePolicy";
 pub const FIFO: &str = "FifoQueue";

@@ -47,7 +47,7 @@ impl Store {
         for row in rows {
             let queue = self.catalog.get(row.queue()).expect("a row ends with its queue");
             let (name, shown) = (queue.name.as_str(), row.totals(1));
-            let real = [queue.ready(), queue.leased(), queue.logs.live_bytes()];
+            let real = [queue.ready(), queue.leased(), queue.held_bytes()];
             assert_eq!([shown.ready, shown.leased, shown.bytes], real, "the figures of {name}");
             let has_letters = self.dead_letter_queue(queue).is_some_and(|it| it.logs.live() > 0);
             assert!(!has_letters || row.is_internal || row.has_letters(), "{name} has letters");

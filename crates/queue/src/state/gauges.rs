@@ -60,6 +60,7 @@ pub(crate) struct Gauges {
     pub bytes: u64,
     pub ready: u32,
     pub leased: u32,
+    /// Messages that wait for their time, or behind another one of their key.
     pub later: u32,
     /// When its oldest message was put, and when it was last used.
     pub oldest_s: u32,
@@ -151,14 +152,15 @@ impl Gauges {
 
     fn read_figures(&mut self, queue: &Queue, segments: &Segments, now: Now) {
         let narrow = |count: u64| count.try_into().unwrap_or(u32::MAX);
-        let later = queue.logs.get(SCHEDULED).map_or(0, |log| log.live) + queue.sum(Group::delayed);
+        let scheduled = queue.logs.get(SCHEDULED).map_or(0, |log| log.live);
+        let later = scheduled + queue.sum(|group| group.delayed() + group.keys.blocked());
         [self.ready, self.leased, self.later] = [queue.ready(), queue.leased(), later].map(narrow);
         self.rates = [queue.puts, queue.acks].map(|meter| narrow(meter.per_second(now.ns)));
         self.oldest_s = queue.oldest_ms(segments).map_or(0, second_of);
         self.used_s =
             if queue.counters.puts > 0 { second_of(queue.used_ns / 1_000_000) } else { 0 };
         self.has_consumers = self.leased > 0 || queue.sum(|group| group.waits.count.into()) > 0;
-        self.bytes = queue.logs.live_bytes();
+        self.bytes = queue.held_bytes();
     }
 
     /// Takes the counters of the queue as they are, and returns the earlier ones.

@@ -96,7 +96,8 @@ impl Case<'_> {
             true => format!("group {} of {name}", group.name()),
             false => format!("queue {name}"),
         };
-        let ready = self.amount(self.queue.ready_for(index, group), "waiting message");
+        let waiting = self.queue.ready_for(index, group) + group.keys.blocked();
+        let ready = self.amount(waiting, "waiting message");
         let entry = |why: &str, remedy: &str| {
             Entry::new(self.cause, &subject, &format!("The {subject} has {ready}, {why}."), remedy)
                 .since(self.wall_ms(group.waiting.since_s))

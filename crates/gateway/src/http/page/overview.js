@@ -68,11 +68,11 @@ const COLUMNS = [
   ["Queue", "name", nameOfQueue],
   ["Waiting", "ready", ({ figures }) => number(figures.ready)],
   ["Leased", "leased", ({ figures }) => number(figures.leased)],
-  ["Later", "later", ({ figures }) => number(figures.delayed + figures.scheduled)],
+  ["Later", "later", ({ figures }) => number(figures.delayed + figures.scheduled + figures.blocked)],
   ["Oldest", "oldest", ({ figures }) => time(figures.oldest_age_ms / 1000)],
   ["Put/s", "puts", ({ rate }) => number(rate("puts"))],
   ["Done/s", "acks", ({ rate }) => number(rate("acks"))],
-  ["Size", "bytes", ({ figures }) => bytes(figures.live_bytes)],
+  ["Size", "bytes", ({ figures }) => bytes(figures.held_bytes)],
   ["Waiting, 1 h", "", ({ name }) => smallBars(name, "waiting")],
   ["Done, 1 h", "", ({ name }) => smallBars(name, "done")],
 ];

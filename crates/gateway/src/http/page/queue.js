@@ -89,9 +89,11 @@ function showQueueFigures(name) {
   if (!queue) return update($("#figures"));
   const { figures, rate, limit } = queue;
   const held = limit && make("small", {}, heldBackBy(limit));
+  const behind = `and ${number(figures.blocked)} behind their keys`;
+  const blocked = figures.blocked > 0 && make("small", {}, behind);
   return update(
     $("#figures"),
-    tile("Waiting", number(figures.ready), held, ...bars(name, "waiting")),
+    tile("Waiting", number(figures.ready), held, blocked, ...bars(name, "waiting")),
     tile("Put", `${number(rate("puts"))}/s`, ...bars(name, "put")),
     tile("Done", `${number(rate("acks"))}/s`, ...bars(name, "done")),
   );
