@@ -3,7 +3,6 @@ package ringway
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"ringway/internal/wire"
@@ -136,9 +135,8 @@ func (q *Queue) restore(ctx context.Context, id uint64, saved recipe) (_ uint64,
 		if declared, err = q.declare(ctx, saved.options); err == nil {
 			id = declared
 		} else if refusedWith(err, ErrConflict) {
-			conflict := err
 			if id, err = q.open(ctx); err == nil {
-				err = q.resolveConflict(ctx, id, saved, conflict)
+				err = q.resolveConflict(ctx, id, saved)
 			}
 		}
 	} else if len(saved.options) > 0 {
@@ -156,30 +154,17 @@ func (q *Queue) restore(ctx context.Context, id uint64, saved recipe) (_ uint64,
 }
 
 // resolveConflict gives a queue its options back after another program was the first to declare it.
-// Without an update, it does so only if that program, such as a pool, has chosen no options.
-func (q *Queue) resolveConflict(ctx context.Context, id uint64, r recipe, conflict error) error {
-	if !r.updates {
-		if err := q.declareDefaults(ctx); refusedWith(err, ErrConflict) {
-			return conflict
-		} else if err != nil {
-			return err
-		}
+// Without an update, the server sets only those that are safe. The error names the remaining ones.
+func (q *Queue) resolveConflict(ctx context.Context, id uint64, r recipe) error {
+	if r.updates {
+		return q.alter(ctx, id, r.options)
 	}
-	return q.alter(ctx, id, r.options)
-}
-
-// declareDefaults fails with [ErrConflict] unless all options of the queue have their defaults. The
-// server accepts those of the protocol in place of its own.
-func (q *Queue) declareDefaults(ctx context.Context) error {
-	const messagesMax, bytesMax, leaseMS, waitMaxMS = 10_000_000, 1 << 30, 30_000, 60_000
-	deliveriesMax := uint32(16)
-	if strings.HasSuffix(q.name, ".dead") || len(q.name+".dead") > nameBytesMax {
-		deliveriesMax = 0 // it can have no dead letters
+	restore := &request{kind: wire.Control, body: wire.NewBody(1), partition: wire.HashOf(q.name)}
+	ask := object{"name": q.name, "options": r.options, "restores": true}
+	err := q.client.doJSON(ctx, restore, "declare", ask, nil)
+	if err == nil || isRefusedForGood(err) {
+		_, err = q.declare(ctx, r.options)
 	}
-	body := wire.Body{1, uint8(len(q.name)), 0, 0}.U64(messagesMax).U64(bytesMax).
-		U32(leaseMS).U32(waitMaxMS).U32(deliveriesMax).Zeros(68).Text(q.name)
-	r := &request{kind: wire.Declare, body: body, partition: wire.HashOf(q.name)}
-	_, err := q.client.do(ctx, r)
 	return err
 }
 

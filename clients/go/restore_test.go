@@ -26,7 +26,7 @@ func TestOptionsReturnIfAnotherProgramDeclaresFirstAfterARestart(t *testing.T) {
 	client := connect(t, server.Address, logTo(log), network.option())
 	own := ringway.QueueDeliveriesMax(3)
 	plain := must(client.Declare(ctx, "plain", own, tracked))(t)
-	chosen := must(client.Declare(ctx, "chosen", own))(t)
+	chosen := must(client.Declare(ctx, "chosen", own, ringway.QueueLease(time.Hour)))(t)
 	check(t, plain.DeclareGroup(ctx, "audit", ringway.FromLatest()))
 	check(t, must(client.Declare(ctx, "opened", own))(t).DeclareGroup(ctx, "audit"))
 
@@ -36,7 +36,7 @@ func TestOptionsReturnIfAnotherProgramDeclaresFirstAfterARestart(t *testing.T) {
 	other := connect(t, server.Address)
 	put(ctx, t, must(other.Declare(ctx, "plain"))(t), "early")
 	must(other.Declare(ctx, "opened"))(t)
-	must(other.Declare(ctx, "chosen", ringway.QueueLease(time.Hour)))(t)
+	must(other.Declare(ctx, "chosen", ringway.QueueDeliveriesMax(9)))(t)
 	network.down.Store(false)
 
 	options := must(plain.Options(ctx))(t)
@@ -44,8 +44,9 @@ func TestOptionsReturnIfAnotherProgramDeclaresFirstAfterARestart(t *testing.T) {
 	d := must(plain.Take(ctx, 1, ringway.InGroup("audit"), ringway.Wait(0)))(t)
 	equal(t, payloads(d.Messages), []string{"early"})
 	equal(t, stats(ctx, t, must(client.Open(ctx, "opened"))(t)).Groups, 2)
-	equal(t, must(chosen.Options(ctx))(t)["deliveries_max"], 16.)
-	contains(t, log.String(), "deliveries_max 16 instead of 3")
+	options = must(chosen.Options(ctx))(t)
+	equal(t, []any{options["deliveries_max"], options["lease_ms"]}, []any{9., 36e5})
+	contains(t, log.String(), "deliveries_max 9 instead of 3")
 }
 
 func TestAnIdleClientRestoresAllThatItHasDeclared(t *testing.T) {

@@ -60,8 +60,18 @@ def put() -> None:
     task.options(id=STEP["put"], timeout=timeout, **options).put(*STEP["args"])
 
 
+def produce() -> None:
+    with ringway.connect() as client:
+        queue = client.declare(STEP["queue"], deliveries_max=STEP["deliveries_max"])
+        while not os.path.exists("open"):
+            time.sleep(0.02)
+        queue.put(json.dumps({"task": STEP["task"], "args": STEP["args"]}), id=STEP["put"])
+
+
 if __name__ == "__main__":
-    if "put" in STEP:
+    if "deliveries_max" in STEP:
+        produce()
+    elif "put" in STEP:
         put()
     elif "rename" in STEP:
         app.queue.rename(STEP["rename"])

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{env, io, process, thread};
 
-use ringway_client::{Batch, Client, Failure, NewMessage, Options, Queue, Running};
+use ringway_client::{Batch, Client, Failure, NewMessage, Options, Queue, QueueOptions, Running};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use signal_hook::consts::SIGTERM;
@@ -26,6 +26,7 @@ struct Step {
     attempts: Option<u32>,
     timeout_ms: Option<u64>,
     on_failure: Option<String>,
+    deliveries_max: Option<u32>,
     concurrency: usize,
     version: u8,
     drain_ms: u64,
@@ -35,7 +36,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     let step: Step = serde_json::from_str(&env::args().nth(1).unwrap_or_default())?;
     let client = Client::connect(&env::var("RINGWAY_ADDRESS")?, &Options::default())?;
     let queue = client.queue(&step.queue);
-    queue.declare(None)?;
+    let options = |deliveries_max| QueueOptions { deliveries_max, ..QueueOptions::default() };
+    queue.declare(step.deliveries_max.map(options))?;
+    while step.deliveries_max.is_some() && !Path::new("open").exists() {
+        thread::sleep(Duration::from_millis(20));
+    }
     if let Some(name) = &step.rename {
         client.rename_or_move(queue.id()?, name)?;
         return Ok(());

@@ -46,7 +46,8 @@ class Stage:
         self.pools: dict[str, tuple[subprocess.Popen[bytes], Step]] = {}
         self.instances: dict[str, Any] = {}
         self.client = ringway.connect(self.server.address)
-        self.client.declare(self.name, track=case.get("track", "1h"), backoff=0.05)
+        if case.get("is_declared", True):
+            self.client.declare(self.name, track=case.get("track", "1h"), backoff=0.05)
 
     @property
     def queue(self) -> ringway.Queue:
@@ -87,13 +88,25 @@ class Stage:
         call = {"task": "run", "args": [step["put"], step["does"]]} if "does" in step else {}
         assert self.launch(self.producer, {"args": []} | call | step).wait(PATIENCE_SECONDS) == 0
 
+    def produce(self, step: Step) -> None:
+        call = {"put": step["produce"], "task": "run", "args": [step["produce"], step["does"]]}
+        self.pools[step["produce"]] = self.launch(self.producer, call | step), step
+
+    def deliveries_max(self, step: Step) -> None:
+        def found() -> int | None:
+            with suppress(ringway.NoSuchQueue):
+                return self.queue.describe().options.deliveries_max
+            return None
+
+        self.wait_until(lambda: found() == step["deliveries_max"], found)
+
     def start(self, step: Step) -> None:
         step = {"concurrency": 4, "version": 2, "drain_ms": PATIENCE_SECONDS * 1000} | step
         pool = self.launch(self.worker, step)
         self.pools[step["start"]] = pool, step
         if step.get("version") == 1:  # it must be there before the jobs that it cannot run
             pools = len(self.pools)
-            self.wait_until(lambda: self.queue.stat()["subscriptions"] == pools, self.queue.stat)
+            self.wait_until(lambda: self.subscriptions() == pools, self.subscriptions)
 
     def rename(self, step: Step) -> None:
         peer = "python" if self.worker in ("python", "go") else "rust"
@@ -157,12 +170,13 @@ class Stage:
 
     def restart(self, step: Step) -> None:
         self.server.restart(signal.Signals["SIG" + step["restart"]])
-        self.wait_until(self.pool_is_back, lambda: "no pool has subscribed again")
+        if any("start" in step for _, step in self.pools.values()):
+            self.wait_until(self.subscriptions, lambda: "no pool has subscribed again")
 
-    def pool_is_back(self) -> bool:
+    def subscriptions(self) -> int:
         with suppress(ringway.RingwayError):
-            return self.queue.stat()["subscriptions"] > 0
-        return False
+            return self.queue.stat()["subscriptions"]
+        return 0
 
 
 @pytest.fixture

@@ -250,15 +250,54 @@ def test_an_update_is_repeated_if_an_older_release_is_first(server: Server) -> N
         assert [(it.lease, it.ttl) for it in options] == [(5, 60), (9, 60)]
 
 
+def test_the_options_of_two_programs_return_together(server: Server) -> None:
+    with ringway.connect(server.address) as client, ringway.connect(server.address) as other:
+        theirs = other.declare("jobs", lease=120)
+        server.ask("queue", "alter", "jobs", "--dedup=600s")
+        jobs = client.declare("jobs", dedup=600)
+        server.restart()
+        theirs.put("early")
+        assert [jobs.put("job", dedup_id="7").duplicate for _ in "12"] == [False, True]
+        assert jobs.describe().options.lease == 120
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+def test_restored_options_remove_no_message(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, has_data: bool
+) -> None:
+    flags = [f"--data={tmp_path / 'data'}"] * has_data
+    with Server(tmp_path, *flags) as server, ringway.connect(server.address) as client:
+        jobs = client.declare("jobs", messages_max=2, when_full="drop-oldest", ttl=600, lease=9)
+        server.ask("queue", "rm", "jobs")
+        server.restart()
+        with ringway.connect(server.address) as other:
+            other.declare("jobs").put_many(["job"] * 5)
+        jobs.put("job")
+        options = jobs.describe().options
+        assert (jobs.stat()["ready"], options.ttl, options.lease) == (6, 0, 30 if has_data else 9)
+    assert "ttl of the queue jobs is no longer 600" in caplog.text
+
+
+def test_a_waiting_consumer_leaves_the_options_to_the_application(server: Server) -> None:
+    with ringway.connect(server.address) as client, ringway.connect(server.address) as other:
+        with other.declare("jobs").subscribe():
+            until(lambda: client.open("jobs").stat()["subscriptions"], 30)
+            assert client.declare("jobs", lease=60).describe().options.lease == 60
+
+
+def has_consumer(server: Server) -> bool:
+    return any(it["consumers"] for it in server.ask("connection", "ls")["connections"])
+
+
 def test_a_pool_that_is_first_leaves_the_options_to_the_application(
     server: Server, tmp_path: Path
 ) -> None:
     def restart() -> None:
         server.restart()
-        pool.wait(lambda: any(it["consumers"] for it in server.ask(*listing)["connections"]))
+        pool.wait(lambda: has_consumer(server))
 
     with ringway.connect(server.address) as client:
-        pool, listing = Pool(client, server.address, "jobs", tmp_path), ("connection", "ls")
+        pool = Pool(client, server.address, "jobs", tmp_path)
         pool.queue.delete()
         jobs = client.declare("jobs", dedup=600)
         pool.start("def handle(job): pass")
@@ -276,7 +315,29 @@ def test_a_pool_that_is_first_leaves_the_options_to_the_application(
             pool.stop()
 
 
-def test_so_does_a_pool_that_still_imports_its_code(server: Server, tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_whole", [False, True])
+def test_the_application_can_also_spread_that_queue(
+    server: Server, tmp_path: Path, is_whole: bool
+) -> None:
+    with ringway.connect(server.address) as client:
+        pool = Pool(client, server.address, "jobs", tmp_path)
+        pool.queue.delete()
+        if is_whole:  # the client restores a queue with all of its options
+            jobs = client.declare("jobs", spread=2)
+        pool.start("def handle(job): return job.payload")
+        try:
+            server.restart()
+            pool.wait(lambda: has_consumer(server))
+            jobs = jobs if is_whole else client.declare("jobs", spread=2)
+            calls = [jobs.call(str(number), timeout=60) for number in range(4)]
+            assert [call.result() for call in calls] == [b"0", b"1", b"2", b"3"]
+            assert jobs.describe().parts == 2
+        finally:
+            pool.stop()
+
+
+@pytest.mark.parametrize("group", ["default", "audit"])
+def test_a_pool_that_still_waits_counts(server: Server, tmp_path: Path, group: str) -> None:
     def is_declared() -> bool:
         with suppress(ringway.NoSuchQueue, ringway.Conflict):
             client.open("jobs").stat()
@@ -287,7 +348,7 @@ def test_so_does_a_pool_that_still_imports_its_code(server: Server, tmp_path: Pa
     with ringway.connect(server.address) as client:
         pool = Pool(client, server.address, "jobs", tmp_path)
         pool.queue.delete()
-        pool.start("import time; time.sleep(600)", "--drain=1s")
+        pool.start("import time; time.sleep(600)", "--drain=1s", f"--group={group}")
         try:
             pool.wait(is_declared)
         finally:

@@ -311,7 +311,7 @@ impl Queues {
         updates: bool,
     ) -> Result<bool, Refused> {
         QueueName::new(name)?;
-        let ask = Ask::Declare(Declare { name: name.to_owned(), options: options.clone() });
+        let ask = Ask::Declare(Declare::new(name, options.clone()));
         match self.control_of::<Defined>(self.session.partition_of(name), &ask).await {
             Err(why) if updates && why.code == Code::Conflict => {
                 self.control::<Defined>(name, &Ask::Alter(options)).await.map(|_| false)

@@ -343,6 +343,17 @@ pub struct Declare {
     /// The options in which it differs from the defaults of the server.
     #[serde(default)]
     pub options: Patch,
+    /// Whether a client repeats it after a restart, and has found the queue with other options. The
+    /// queue then gets as many of these options as is safe.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restores: bool,
+}
+
+impl Declare {
+    /// Returns an ordinary declaration.
+    pub fn new(name: &str, options: Patch) -> Self {
+        Self { name: name.into(), options, restores: false }
+    }
 }
 
 /// A queue with the values of all its options.

@@ -22,6 +22,7 @@ type step struct {
 	TimeoutMS                                time.Duration `json:"timeout_ms"`
 	DrainMS                                  time.Duration `json:"drain_ms"`
 	OnFailure                                string        `json:"on_failure"`
+	DeliveriesMax                            int           `json:"deliveries_max"`
 }
 
 type call struct {
@@ -44,7 +45,14 @@ func (s *step) run() error {
 		return err
 	}
 	defer client.Close()
-	q, err := client.Declare(ctx, s.Queue)
+	var options []ringway.QueueOption
+	if s.DeliveriesMax > 0 {
+		options = append(options, ringway.QueueDeliveriesMax(s.DeliveriesMax))
+	}
+	q, err := client.Declare(ctx, s.Queue, options...)
+	if err == nil && s.DeliveriesMax > 0 {
+		err = do(ctx, "wait")
+	}
 	if err != nil {
 		return err
 	}

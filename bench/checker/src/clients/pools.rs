@@ -1,15 +1,17 @@
 //! Scripts for three pools of one queue during a deploy. The old one refuses every other job, and
 //! one freezes with its first job. Each job has to run, and a refusal must cost it no attempt.
+//! Only the new pool declares the queue with options, which it has to get also if it is not first.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use ringway_jobs::words::{Ask, Passed, Refuse, from_json, to_json};
+use ringway_jobs::definition::Patch;
+use ringway_jobs::words::{Ask, Declare, FIRST_PARTITION, Passed, Refuse, from_json, to_json};
 use ringway_protocol::options::PoolKind;
 use ringway_protocol::reply::Delivery;
 use ringway_protocol::request::{Finish, Outcome, Range, Subscribe};
-use ringway_protocol::{Attribute, GroupId, LeaseId, QueueId, QueueOptions, Reply, Request};
+use ringway_protocol::{Attribute, Code, GroupId, LeaseId, QueueId, QueueOptions, Reply, Request};
 
 use super::relay::has_messages;
 use super::script::{Script, Turn};
@@ -30,7 +32,6 @@ enum Role {
 /// What the pools know together. The payload of a job is its number.
 #[derive(Default, Debug)]
 struct Deploy {
-    queue: Option<QueueId>,
     subscribed: BTreeSet<Role>,
     /// Each end of a subscription can cost an attempt.
     ended_subscriptions: u32,
@@ -50,6 +51,7 @@ struct Deploy {
 pub struct Pool {
     role: Role,
     deploy: Rc<RefCell<Deploy>>,
+    queue: Option<QueueId>,
     has_asked_to_subscribe: bool,
     /// Its jobs, each with its lease and its index there.
     held: VecDeque<(u8, LeaseId, u32)>,
@@ -62,8 +64,8 @@ impl Pool {
     pub fn all() -> [Self; 3] {
         let deploy = Rc::default();
         [Role::New, Role::Old, Role::Freezing].map(|role| {
-            let (has_asked_to_subscribe, held, looked) = Default::default();
-            Self { role, deploy: Rc::clone(&deploy), has_asked_to_subscribe, held, looked }
+            let (queue, has_asked_to_subscribe, held, looked) = Default::default();
+            Self { role, deploy: Rc::clone(&deploy), queue, has_asked_to_subscribe, held, looked }
         })
     }
 }
@@ -79,8 +81,9 @@ impl Script for Pool {
 
     fn ask(&mut self, turn: &mut Turn<'_, '_>) {
         let (mut deploy, now_ns) = (self.deploy.borrow_mut(), turn.outside.network.now_ns());
-        let Some(queue) = deploy.queue else {
-            let options = Some(QueueOptions { deliveries_max: 0, ..QueueOptions::default() });
+        let Some(queue) = self.queue else {
+            let options = QueueOptions { deliveries_max: 0, ..QueueOptions::default() };
+            let options = (self.role == Role::New).then_some(options);
             return turn.ask(Request::Declare { name: self.queues()[0], options });
         };
         deploy.is_all_put |= self.role == Role::New && deploy.puts == JOBS;
@@ -119,11 +122,28 @@ impl Script for Pool {
         let deploy = Rc::clone(&self.deploy);
         let deploy = &mut *deploy.borrow_mut();
         match reply {
-            Reply::Declared { queue, .. } => deploy.queue = Some(queue),
+            Reply::Declared { queue, created } => {
+                self.queue = Some(queue);
+                if self.role == Role::New && !created {
+                    turn.outside.network.count("queues that a pool created first");
+                    turn.ask(Request::Describe { queue });
+                }
+            }
+            Reply::Described(queue) => turn.expect(queue.options.deliveries_max == 0, || {
+                format!("a declaration has not set its options: {queue:?}")
+            }),
             Reply::Subscribed { .. } => _ = deploy.subscribed.insert(self.role),
             Reply::Put(_) => _ = deploy.stored.insert(deploy.puts),
             Reply::Delivery(delivery) => self.receive(&delivery, deploy, turn),
             Reply::Settled(..) => _ = self.held.pop_front(),
+            Reply::Refused { code: Code::Conflict, .. } if self.queue.is_none() => {
+                let options = Patch::new().with("deliveries_max", 0_u64);
+                let declare = Declare { restores: true, ..Declare::new(self.queues()[0], options) };
+                let ask = to_json(&Ask::Declare(declare));
+                turn.ask(Request::Control { queue: QueueId(FIRST_PARTITION), ask: &ask });
+            }
+            // The next declaration shows whether the server could restore the options.
+            Reply::Control(_) if self.queue.is_none() => turn.rest(),
             Reply::Control(json) => {
                 let job = self.held.pop_front();
                 turn.expect(from_json(json) != Ok(Passed::Last), || {

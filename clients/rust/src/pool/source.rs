@@ -108,13 +108,14 @@ impl<J: Delivered> Source<J> {
     /// Subscribes as soon as the pool wants jobs. Returns the credit as well.
     async fn subscribe(&mut self) -> Result<(Subscription, u32), Error> {
         let queue = (self.find)(self.queue.clone()).await?;
+        // While the group is missing too, the server has to know that a pool waits for this queue.
+        if self.number == MAIN {
+            self.news.send(News::Found(queue));
+        }
         let group = match &self.group {
             None => GroupId::DEFAULT,
             Some(group) => self.client.group(queue, group).await?,
         };
-        if self.number == MAIN {
-            self.news.send(News::Found(queue));
-        }
         let messages = loop {
             match self.wanted() {
                 0 => self.credit_changes().await,

@@ -34,7 +34,7 @@ client_methods! {
         if options.is_empty() {
             return self.declare_new(name, None).await;
         }
-        let ask = Ask::Declare(Declare { name: name.into(), options: options.clone() });
+        let ask = Ask::Declare(Declare::new(name, options.clone()));
         let send = self.send_control(self.deadline(), QueueId(FIRST_PARTITION), &ask);
         let Some(defined) = self.if_known::<Defined>(send).await? else {
             let mut base = QueueOptions::default();

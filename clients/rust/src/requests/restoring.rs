@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use ringway_jobs::definition::{Definition, Patch};
-use ringway_jobs::words::{Ask, Controls, Defined};
+use ringway_jobs::words::{Ask, Controls, Declare, Defined, FIRST_PARTITION};
 use ringway_protocol::reply::SHARD_COLUMNS;
 use ringway_protocol::request::{Binding, ChangeGroup, GroupOperation, Start};
 use ringway_protocol::{Code, Pattern, QueueId, QueueOptions, Reply, Request};
@@ -22,6 +22,12 @@ use super::queues::{declared, figures, opened};
 use crate::error::Error;
 use crate::link::hub::{Hub, To};
 use crate::link::{Deadline, Link};
+
+/// Whether a change was refused because the user may not make it, or the server cannot.
+fn is_impossible(error: &Error) -> bool {
+    use Code::{Forbidden, InvalidOption, Unsupported};
+    matches!(error, Error::Refused { code: Forbidden | InvalidOption | Unsupported, .. })
+}
 
 /// Whether a result is the refusal of an unknown queue.
 pub(crate) fn is_unknown<T>(result: &Result<T, Error>) -> bool {
@@ -142,19 +148,34 @@ impl<L: Link> Hub<L> {
         Ok(Some(id))
     }
 
-    /// Changes the options that the program has declared with an update, if that is allowed.
+    /// Gives a queue its options back after another program has declared it first: those that the
+    /// program has declared with an update, and those that the server finds safe.
     async fn update_again(
         &self,
         known: &Remembered,
         queue: QueueId,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        let Some(options) = known.declared.flatten().filter(|_| !known.updated.is_empty()) else {
-            return Ok(());
-        };
+        let Some(options) = known.declared.flatten() else { return Ok(()) };
         let all = Definition::plain(options).values();
-        let updated = all.only(|option| known.updated.get(option.name).is_some());
-        self.alter_if_possible(queue, updated, deadline).await
+        if !known.updated.is_empty() {
+            let updated = all.only(|option| known.updated.get(option.name).is_some());
+            self.alter_if_possible(queue, updated, deadline).await?;
+        }
+        let (name, wanted) = (&known.name, all.only(|it| !it.is_feature() && it.name != "level"));
+        let ask = Ask::Declare(Declare { restores: true, ..Declare::new(name, wanted.clone()) });
+        let restored = match self.send_control(deadline, QueueId(FIRST_PARTITION), &ask).await {
+            Ok(Defined { options, .. }) => options,
+            Err(error) if is_impossible(&error) => {
+                log::warn!("the queue {name} has lost its options in a restart: {error}");
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        };
+        for (option, value) in wanted.iter().filter(|it| restored.get(it.0) != Some(it.1)) {
+            log::warn!("after a restart, {option} of the queue {name} is no longer {value}");
+        }
+        Ok(())
     }
 
     /// Changes options, unless the user may not or the server does not know them.
@@ -165,10 +186,7 @@ impl<L: Link> Hub<L> {
         deadline: Deadline,
     ) -> Result<(), Error> {
         match self.send_control::<Defined>(deadline, queue, &Ask::Alter(options)).await {
-            Err(Error::Refused {
-                code: Code::Forbidden | Code::InvalidOption | Code::Unsupported,
-                ..
-            }) => Ok(()),
+            Err(error) if is_impossible(&error) => Ok(()),
             altered => altered.map(drop),
         }
     }

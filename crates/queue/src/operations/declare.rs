@@ -133,8 +133,8 @@ impl Store {
         let level = queue.options.level;
         let options = self.catalog.with_level(fit(&queue.name, options)?, level)?;
         if options.level.is_memory() != level.is_memory() {
-            let sentence = "messages in memory are not written later: declare another queue with \
-                the new level, and move them";
+            let sentence = "a queue cannot change between memory and disk: declare another queue \
+                with the new level, and move the messages";
             return Err(Rejection::new(Code::InvalidOption, sentence));
         }
         let before = self.set_options(id.slot() as u32, options, now);

@@ -18,6 +18,9 @@ use crate::state::catalog::{before_lift, defaults_for, fit};
 use crate::state::features::{JSON_BYTES_MAX, TOO_LONG};
 use crate::store::Store;
 
+/// The options by which a queue can remove the messages that it holds.
+const REMOVING: [&str; 5] = ["messages_max", "bytes_max", "full_policy", "ttl_ms", "idle_ms"];
+
 pub(crate) fn invalid(sentence: impl Into<String>) -> Refused {
     Refused { code: Code::InvalidOption, sentence: sentence.into() }
 }
@@ -37,10 +40,8 @@ impl Store {
     }
 
     /// Returns the definition that a queue has after a declaration, without changing anything.
-    /// Of an existing queue, only the options that the patch names have to match.
-    ///
-    /// A pool that starts before its application creates the queue with the defaults. Until the
-    /// first message, a declaration that `may_alter` it can still give it other options.
+    /// Of an existing queue, only the options that the patch names have to match, unless the
+    /// declaration `may_alter` it and it [awaits its options](Store::awaits_options).
     pub fn resolve_declaration(
         &self,
         name: &QueueName,
@@ -61,8 +62,7 @@ impl Store {
                 .filter(|it| ![it.of(&old), it.of(&unlifted)].contains(&it.of(&new)))
                 .map(|it| format!("{} {} instead of {}", it.name, it.of(&old), it.of(&new))),
         );
-        let is_new = old == defaults && self.catalog.get(id)?.counters.puts == 0;
-        if differences.is_empty() || may_alter && is_new && self.has_pool(id) {
+        if differences.is_empty() || may_alter && self.awaits_options(id) {
             return Ok(new);
         }
         let sentence = format!(
@@ -73,12 +73,35 @@ impl Store {
         Err(Refused { code: Code::Conflict, sentence })
     }
 
-    /// A pool that still loads its code has no subscription, but waits for cancelled jobs.
-    fn has_pool(&self, id: QueueId) -> bool {
-        let slot = id.slot() as u32;
-        let mut groups = self.catalog.at(slot).groups.iter();
-        self.sleepers.first_of(&(slot, Event::Watched)).is_some()
-            || groups.any(|(group, _)| self.other_pool((id, group, 0), &[]).is_some())
+    /// Returns the definition that a queue has after a client has restored these options. A server
+    /// without a data directory has lost the queue, and another program has declared it first.
+    ///
+    /// The options that this program has chosen stay, and so do its messages. A server that stores
+    /// its queues has lost none, so its queue of that name is another one.
+    pub fn resolve_restoring(&self, name: &str, patch: &Patch) -> Result<Definition, Refused> {
+        let id = self.open(name)?;
+        let (queue, old) = (self.catalog.get(id)?, self.definition_of(id)?);
+        let defaults = self.default_definition(&queue.name);
+        let may_be_lost = defaults.options.level.is_memory() || self.awaits_options(id);
+        let restored = patch.only(|it| {
+            let is_safe = queue.logs.live() == 0 || !REMOVING.contains(&it.name);
+            may_be_lost && is_safe && it.name != "level" && it.of(&old) == it.of(&defaults)
+        });
+        self.resolve(&queue.name, &old, &restored)
+    }
+
+    /// Returns true if a declaration can still give the queue other options. A consumer that starts
+    /// before its application creates the queue with the defaults, and waits for its first message.
+    pub fn awaits_options(&self, id: QueueId) -> bool {
+        self.catalog.get(id).is_ok_and(|queue| {
+            // A pool that still loads its code has no subscription, but waits for cancelled jobs.
+            let mut waits = queue.groups.iter().map(|(_, group)| &group.waits);
+            let has_consumer = waits.any(|it| it.takes > 0 || it.subscriptions > 0)
+                || self.sleepers.first_of(&(id.slot() as u32, Event::Watched)).is_some();
+            has_consumer
+                && queue.counters.puts == 0
+                && self.definition_of(id) == Ok(self.default_definition(&queue.name))
+        })
     }
 
     /// Returns a definition with the values of a patch, if a queue with this name can have it.

@@ -41,12 +41,10 @@ impl Performer {
         match request {
             Request::Declare { name, options } => {
                 self.may_declare(asker.origin, name)?;
-                let (queue, created) = self.declare(name, options)?;
-                // This request names all options. It also fits a queue whose limits were lifted.
-                let bytes_max = self.stores.get(queue).options(queue)?.bytes_max;
-                if options.is_some_and(|it| it.bytes_max == bytes_max) {
-                    self.choose_limits(asker.origin.identity.user, queue)?;
-                }
+                let (queue, created) = match options {
+                    Some(options) => self.declare_whole(asker.origin.identity.user, name, options),
+                    None => self.declare(name, None),
+                }?;
                 reply::declared(out, ids, queue, created);
             }
             Request::Open { name } => {

@@ -1,9 +1,11 @@
-//! Declares and alters queues by a patch: checks the permissions, and lets the store apply it.
+//! Declares and alters queues with options: checks the permissions, and lets the store apply them.
 
 use ringway_jobs::definition::{Definition, Patch, Value};
 use ringway_jobs::operations::key_of;
 use ringway_jobs::words::{Ask, Declare, Defined, from_json, to_json};
-use ringway_protocol::{Frame, Permission, QueueId, QueueName, Rejection, Request};
+use ringway_protocol::{
+    Code, Frame, Permission, QueueId, QueueName, QueueOptions, Rejection, Request,
+};
 use ringway_workflows::Refused;
 
 use super::Performer;
@@ -44,11 +46,49 @@ impl Performer {
         self.stores.of(queue).define(queue, new, self.now)?;
         let (Patching::Alter(_, patch) | Patching::Declare(Declare { options: patch, .. })) =
             request;
-        if ["messages_max", "bytes_max"].into_iter().any(|name| patch.get(name).is_some()) {
+        let restores = matches!(request, Patching::Declare(it) if it.restores);
+        if !restores && ["messages_max", "bytes_max"].iter().any(|name| patch.get(name).is_some()) {
             self.choose_limits(user, queue)?;
         }
         self.note_altered(queue);
         Ok(self.defined(queue, created)?)
+    }
+
+    /// Carries out a declaration with all options, and returns whether it has created the queue.
+    pub(super) fn declare_whole(
+        &mut self,
+        user: UserId,
+        name: &str,
+        options: QueueOptions,
+    ) -> Result<(QueueId, bool), Rejection> {
+        let (queue, created) = match self.declare(name, Some(options)) {
+            Ok(declared) => declared,
+            Err(conflict) => {
+                let queue = self.to_alter_instead(user, name, conflict)?;
+                self.stores.of(queue).alter(queue, options, self.now).map_err(|_| conflict)?;
+                self.note_altered(queue);
+                (queue, false)
+            }
+        };
+        // The request also fits a queue whose limits were lifted.
+        if options.bytes_max == self.stores.get(queue).options(queue)?.bytes_max {
+            self.choose_limits(user, queue)?;
+        }
+        Ok((queue, created))
+    }
+
+    /// Returns the queue of a declaration that was refused, if it awaits its options and the user
+    /// may give them. Otherwise returns the refusal.
+    pub(crate) fn to_alter_instead(
+        &self,
+        user: UserId,
+        name: &str,
+        refusal: Rejection,
+    ) -> Result<QueueId, Rejection> {
+        let may =
+            refusal.code == Code::Conflict && self.gate.may(user, Permission::Administer, name);
+        let queue = self.stores.open(name).ok();
+        queue.filter(|&it| may && self.stores.get(it).awaits_options(it)).ok_or(refusal)
     }
 
     /// Notes that a request has named the limits that a queue has, if its user may choose them.
@@ -71,8 +111,17 @@ impl Performer {
             self.spreads.has(queue)
                 || self.stores.partitions().shards() > 1 && options.is_ok_and(|it| it.spread > 1)
         };
-        let will_be = matches!(patch.get("spread"), Some(Value::Number(2..)));
+        let will_be = match request {
+            Patching::Declare(it) if it.restores => {
+                self.restored(it).is_ok_and(|new| new.options.spread > 1)
+            }
+            _ => matches!(patch.get("spread"), Some(Value::Number(2..))),
+        };
         queue.is_some_and(is_spread) || will_be && self.stores.partitions().shards() > 1
+    }
+
+    fn restored(&self, Declare { name, options, .. }: &Declare) -> Result<Definition, Refused> {
+        self.stores.get(self.stores.partitions().id_named(name)).resolve_restoring(name, options)
     }
 
     /// Returns the definition that a request leads to, if the user may give it. Changes nothing.
@@ -84,12 +133,15 @@ impl Performer {
                 let new = store.resolve(&QueueName::new(name)?, &old, patch)?;
                 (name, Some(old), new)
             }
-            Patching::Declare(Declare { name, options }) => {
+            Patching::Declare(declare @ Declare { name, options, restores }) => {
                 self.gate.check(user, None, name)?;
                 let store = self.stores.get(self.stores.partitions().id_named(name));
                 let old = store.open(name).and_then(|queue| store.definition_of(queue)).ok();
                 let may_alter = self.gate.may(user, Permission::Administer, name);
-                let new = store.resolve_declaration(&QueueName::new(name)?, options, may_alter)?;
+                let new = match restores {
+                    true => self.restored(declare),
+                    false => store.resolve_declaration(&QueueName::new(name)?, options, may_alter),
+                }?;
                 (&**name, old, new)
             }
         };

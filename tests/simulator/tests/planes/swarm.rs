@@ -17,7 +17,8 @@ fn each_fast_path_works_in_each_state() {
     let mut reached = Reached::default();
     let reports = Vec::from_iter((0..SEEDS).map(run));
     reports.iter().for_each(|report| reached.add(&report.reached));
-    for event in ["jobs that a pool refused", "jobs that left a frozen pool"] {
+    let of_deploys = ["jobs that a pool refused", "jobs that left a frozen pool"];
+    for event in of_deploys.into_iter().chain(["queues that a pool created first"]) {
         assert!(reports.iter().any(|report| report.tally.contains_key(event)), "no {event}");
     }
     let gaps = reach::complete_on_one_host(&mut reached, SEEDS, |seed| run(seed).reached);

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
@@ -66,6 +67,7 @@ if TYPE_CHECKING:
 
     from ringway.blocking.client import Client
 
+log = logging.getLogger("ringway")
 T = TypeVar("T")
 _ANSWER_SECONDS = 0.1
 """A put that is confirmed waits no longer for a new description of its queue."""
@@ -113,8 +115,6 @@ class Queue(Source, Scheduled):
         self._was_found = False
         self._dataset: int | None = None
         self._options = options
-        self._named: dict[str, Any] = {}
-        """The options that the program has given."""
         self._updated: dict[str, Any] = {}
         """The options that replace those of another program after a restart."""
         self._controls: dict[str, Any] = {}
@@ -434,8 +434,9 @@ class Queue(Source, Scheduled):
         self.find()
         self.configure(only(patch, features=True))
 
-    def _declaration(self, patch: dict[str, Any]) -> Request[Any]:
-        request = requests.patch(FIRST_PARTITION, "declare", {"name": self.name, "options": patch})
+    def _declaration(self, patch: dict[str, Any], **fields: bool) -> Request[Any]:
+        declare = {"name": self.name, "options": patch, **fields}
+        request = requests.patch(FIRST_PARTITION, "declare", declare)
         return replace(request, partition=self._carrier.engine.partition_of(self.name))
 
     def declare_or_update(self, patch: dict[str, Any]) -> None:
@@ -449,8 +450,7 @@ class Queue(Source, Scheduled):
 
     def _remember(self, patch: dict[str, Any], result: dict[str, Any]) -> None:
         """Keeps the result of a patch for a server that loses its queues."""
-        if named := only(patch, features=False):
-            self._named |= named
+        if only(patch, features=False):
             self._updated = {name: patch.get(name, it) for name, it in self._updated.items()}
             level = patch.get("level", self._options.level if self._options else None)
             self._options = options_of(values_of(only(result, features=False)) | {"level": level})
@@ -532,14 +532,7 @@ class Queue(Source, Scheduled):
                 # After a restart another program has declared it with other options.
                 request = requests.open_queue(self.name, partition)
                 number = self._carrier.call(request, deadline)
-                if self._updated:
-                    with suppress(Forbidden, InvalidOption, Unsupported):
-                        alter = requests.patch(number, "alter", self._updated)
-                        self._carrier.call(alter, deadline)
-                elif self._named:
-                    # The server accepts this if that program is a pool, and had no options.
-                    with suppress(Conflict, Forbidden, InvalidOption, Unsupported):
-                        self._carrier.call(self._declaration(self._named), deadline)
+                self._update_again(number, deadline)
             place, dataset = _Place(number, losses), self._carrier.engine.dataset
             for restore in list(self._restored.values()):
                 # The group exists with other flags, or only another user may set the controls.
@@ -547,6 +540,26 @@ class Queue(Source, Scheduled):
                     self._carrier.call(restore(place.id), deadline)
             self._place, self._was_found, self._dataset = place, True, dataset
         return self._place
+
+    def _update_again(self, number: int, deadline: Timeout) -> None:
+        """Gives the queue its options back after another program has declared it first.
+
+        These are the options of an update, and those that the server finds safe.
+        """
+        wanted = patch_of(asdict(self._options or Options()))
+        wanted.pop("level", None)
+        try:
+            if self._updated:
+                self._carrier.call(requests.patch(number, "alter", self._updated), deadline)
+            defined = self._carrier.call(self._declaration(wanted, restores=True), deadline)
+        except (Forbidden, InvalidOption, Unsupported) as error:
+            log.warning("the queue %s has lost its options in a restart: %s", self.name, error)
+            return
+        restored = values_of(defined["options"]) if defined else {}
+        for name, value in values_of(wanted).items():
+            if restored.get(name, value) != value:
+                sentence = "after a restart, %s of the queue %s is no longer %s"
+                log.warning(sentence, name, self.name, value)
 
     def known_id(self) -> int | None:
         """The id that the queue had last; None while it has to be found again."""

@@ -62,7 +62,7 @@ impl Store {
 
     /// Returns the subscription of a pool that has not refused a job. It prefers one with credit,
     /// and otherwise divides the jobs among the pools. Visits the consumers of the group.
-    pub(crate) fn other_pool(
+    pub(super) fn other_pool(
         &self,
         (queue, group, sequence): Job,
         refusers: &[SubscriptionId],

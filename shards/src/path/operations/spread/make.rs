@@ -75,6 +75,9 @@ impl Runner<'_> {
     ) -> Result<Begun, Rejection> {
         let asked = (origin, Kind::Control);
         match (self.performer.resolve(origin.identity.user, request), request) {
+            (Ok(new), Patching::Declare(it)) if it.restores => {
+                self.alter_spread(asked, self.performer.stores.open(&it.name)?, new)
+            }
             (Ok(new), Patching::Declare(it)) => self.declare_spread(asked, &it.name, new.options),
             (Ok(new), Patching::Alter(queue, _)) => self.alter_spread(asked, *queue, new),
             (Err(why), _) => {
@@ -101,9 +104,17 @@ impl Runner<'_> {
         let name = QueueName::new(name)?;
         let partition = self.partitions().named(name.as_str());
         self.performer.may_make(name.as_str())?;
-        let home = self.performer.declare_part(partition, name.as_str(), Some(options), 0)?;
-        let make = Make::new(self, (name, options), home);
-        Ok(self.make(asked, None, make))
+        match self.performer.declare_part(partition, name.as_str(), Some(options), 0) {
+            Ok(home) => {
+                let make = Make::new(self, (name, options), home);
+                Ok(self.make(asked, None, make))
+            }
+            Err(conflict) => {
+                let user = asked.0.identity.user;
+                let queue = self.performer.to_alter_instead(user, name.as_str(), conflict)?;
+                self.alter_spread(asked, queue, Definition::plain(options))
+            }
+        }
     }
 
     /// Replies to an open of a queue that another client is declaring, once all shards know its
