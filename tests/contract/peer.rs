@@ -38,8 +38,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let queue = client.queue(&step.queue);
     let options = |deliveries_max| QueueOptions { deliveries_max, ..QueueOptions::default() };
     queue.declare(step.deliveries_max.map(options))?;
-    while step.deliveries_max.is_some() && !Path::new("open").exists() {
-        thread::sleep(Duration::from_millis(20));
+    if step.deliveries_max.is_some() {
+        wait_until(is_open);
     }
     if let Some(name) = &step.rename {
         client.rename_or_move(queue.id()?, name)?;
@@ -103,17 +103,26 @@ fn act(job: &Running, does: &str) -> Result<(), Failure> {
             process::exit(1);
         }
         "outlast" => thread::sleep(Duration::from_secs(1)),
-        "wait" | "obey" => {
-            while !Path::new("open").exists() {
-                if does == "obey" && job.is_cancelled() {
-                    return Err("it was told to stop".into());
-                }
-                thread::sleep(Duration::from_millis(20));
+        "wait" => wait_until(is_open),
+        "obey" => {
+            wait_until(|| is_open() || job.is_cancelled());
+            if !is_open() {
+                return Err("it was told to stop".into());
             }
         }
         _ => {}
     }
     Ok(())
+}
+
+fn is_open() -> bool {
+    Path::new("open").exists()
+}
+
+fn wait_until(is_reached: impl Fn() -> bool) {
+    while !is_reached() {
+        thread::sleep(Duration::from_millis(20));
+    }
 }
 
 fn note(file: &str, line: &str) -> io::Result<()> {

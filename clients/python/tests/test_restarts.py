@@ -279,10 +279,10 @@ def test_restored_options_remove_no_message(
 
 
 def test_a_waiting_consumer_leaves_the_options_to_the_application(server: Server) -> None:
-    with ringway.connect(server.address) as client, ringway.connect(server.address) as other:
-        with other.declare("jobs").subscribe():
-            until(lambda: client.open("jobs").stat()["subscriptions"], 30)
-            assert client.declare("jobs", lease=60).describe().options.lease == 60
+    with ringway.connect(server.address) as client, client.declare("jobs").subscribe():
+        until(lambda: client.open("jobs").stat()["subscriptions"], 30)
+        with ringway.connect(server.address) as other:
+            assert other.declare("jobs", lease=60).describe().options.lease == 60
 
 
 def has_consumer(server: Server) -> bool:
