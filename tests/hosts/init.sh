@@ -14,6 +14,9 @@ depmod
 for module in /lib/modules/*/*.ko; do modprobe "$(basename "$module" .ko)"; done
 mount -t ext4 /dev/vda /disk
 ip link set lo up
+# These processors have no random numbers, and a static program only polls for the kernel's. A read
+# makes the kernel gather them.
+head -c 1 /dev/random >/dev/null
 echo 'user:x:1000:1000::/tmp:/bin/sh' >/etc/passwd
 echo 'user:x:1000:' >/etc/group
 
