@@ -18,6 +18,9 @@ const PIECE_BYTES_MAX: usize = 8 << 10;
 /// Most pieces that [`Peer::read_much`] reads in one call.
 const PIECES_MAX: usize = 32;
 
+/// Nanoseconds that the server gives a client to read its last replies, after invalid bytes.
+const LINGER_NS: u64 = 1_000_000_000;
+
 /// A client's end of one connection.
 #[derive(Debug, Default)]
 pub struct Peer {
@@ -33,6 +36,8 @@ pub struct Peer {
     /// True if the client has sent bytes that are no valid request. The server may wait for more of
     /// them.
     pub spoiled: bool,
+    /// The time from which the server may drop unsent replies, because of those bytes.
+    lingers_until_ns: Option<u64>,
     outstanding: BTreeMap<(u32, u32), Asked>,
     /// Answered subscriptions, by stream and request number. Their deliveries arrive under the same
     /// numbers.
@@ -216,6 +221,7 @@ impl Peer {
     pub fn spoil(&mut self, bytes: &[u8], outside: &mut Outside<'_>) {
         self.outbox.extend_from_slice(bytes);
         self.spoiled = true;
+        self.lingers_until_ns.get_or_insert(outside.network.now_ns() + LINGER_NS);
         outside.network.excuse(self.connection);
     }
 
@@ -275,7 +281,9 @@ impl Peer {
                 if !excused {
                     self.complain(outside, "the server closed the connection for no reason");
                 }
-                if !self.inbox.is_empty() {
+                let now_ns = outside.network.now_ns();
+                let was_slow = self.lingers_until_ns.is_some_and(|at_ns| at_ns <= now_ns);
+                if !self.inbox.is_empty() && !was_slow {
                     self.complain(outside, "the server closed the connection within a reply");
                 }
                 outside.network.close(self.connection);
@@ -396,5 +404,66 @@ impl Peer {
     /// Returns true if the connection has a subscription.
     pub fn is_subscribed(&self) -> bool {
         !self.subscribed.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Checker;
+    use crate::clients::{ClientSide, Found};
+
+    /// A server that sends the start of a reply, and closes the connection at `end_ns`.
+    struct Cutting {
+        end_ns: u64,
+        reads: u32,
+    }
+
+    impl ClientSide for Cutting {
+        fn now_ns(&self) -> u64 {
+            if self.reads > 1 { self.end_ns } else { 0 }
+        }
+        fn wall_ms(&self) -> u64 {
+            0
+        }
+        fn connect(&mut self, _: usize) -> Option<usize> {
+            Some(0)
+        }
+        fn write(&mut self, _: usize, bytes: &[u8]) -> usize {
+            bytes.len()
+        }
+        fn read(&mut self, _: usize, _: usize) -> Read {
+            self.reads += 1;
+            if self.reads > 1 { Read::End { excused: true } } else { Read::Bytes(vec![0]) }
+        }
+        fn excuse(&mut self, _: usize) {}
+        fn is_excused(&self, _: usize) -> bool {
+            true
+        }
+        fn close(&mut self, _: usize) {}
+        fn abort(&mut self, _: usize) {}
+        fn count_many(&mut self, _: &'static str, _: u64) {}
+    }
+
+    #[test]
+    fn only_a_slow_client_that_broke_the_protocol_may_get_a_part_of_a_reply() {
+        for (spoils, end_ns, violations) in
+            [(true, LINGER_NS, 0), (true, LINGER_NS - 1, 1), (false, LINGER_NS, 1)]
+        {
+            let mut checker = Checker::new();
+            let outside = &mut Outside {
+                network: &mut Cutting { end_ns, reads: 0 },
+                checker: &mut checker,
+                connections: &mut 0,
+                messages: &mut 0,
+                found: &mut Found::default(),
+            };
+            let mut peer = Peer::connect(0, outside).expect("it always connects");
+            if spoils {
+                peer.spoil(b"junk", outside);
+            }
+            while peer.read_up_to(1, outside, &mut Vec::new()) == Standing::Alive {}
+            assert_eq!(checker.finish().len(), violations, "{spoils}, {end_ns}");
+        }
     }
 }
