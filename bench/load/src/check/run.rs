@@ -34,6 +34,9 @@ const NARROWEST_BYTES: usize = 64 << 10;
 const CLIENTS_PER_VANDAL: usize = 10;
 /// Pause after a round in which nothing moved.
 const PAUSE: Duration = Duration::from_micros(100);
+/// Time between two steps of the clients that have finished. Their reads find nothing, and would
+/// take most of the time of a queue whose keys allow only one message for each take.
+const IDLE_STEP: Duration = Duration::from_millis(100);
 /// How long what broken connections had sent may still be carried out.
 const AFTERMATH: Duration = Duration::from_millis(500);
 /// So long without progress means that it never comes.
@@ -228,11 +231,15 @@ impl Check {
 
     fn sweep(&mut self) -> Result<(), String> {
         let (mut progress, mut since) = (0, Instant::now());
+        let mut idle_step_at = since;
         while !self.sweeper.is_done() {
             self.round(|outside, workers, _, sweeper| {
-                // They ask for nothing, and see whether their connections live.
-                workers.iter_mut().for_each(|worker| worker.step(outside));
                 sweeper.step(outside);
+                if sweeper.is_done() || Instant::now() >= idle_step_at {
+                    // They ask for nothing, and see whether their connections live.
+                    workers.iter_mut().for_each(|worker| worker.step(outside));
+                    idle_step_at = Instant::now() + IDLE_STEP;
+                }
             });
             if std::mem::replace(&mut progress, self.sweeper.progress()) != progress {
                 since = Instant::now();
