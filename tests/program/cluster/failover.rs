@@ -1,5 +1,6 @@
 //! Hosts end, hang and return, and clients continue.
 
+use std::net::TcpListener;
 use std::time::Duration;
 
 use ringway_client::{Batch, Client, Code, NewMessage, Options, QueueOptions, TakeOptions, grpc};
@@ -127,6 +128,19 @@ fn one_address_is_enough_to_leave_a_frozen_host() {
         let listed = format!("jobs\t{}\t0\n", 4 * round);
         until("each put is stored once", || frozen.queue(&["ls"]).stdout == listed);
     }
+}
+
+#[test]
+fn a_silent_host_is_asked_for_the_status_only_once() {
+    let cluster = Cluster::of(1, &[]);
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    silent.set_nonblocking(true).expect("an option");
+    let address = format!("{},{}", silent.local_addr().expect("bound"), cluster.server(0).address);
+    // On a busy machine, the other host can count as silent too.
+    until("only the comparison of the clusters connects to it", || {
+        run(&["cluster", "ls", "--address", &address]).well();
+        silent.incoming().map_while(Result::ok).count() == 1
+    });
 }
 
 #[test]
