@@ -184,6 +184,7 @@ def test_steps_name_tasks(client: ringway.Client, pool: Pool) -> None:
     )
     assert flow.start('{"sum": 7}').wait(PATIENCE).result == b'[{"sum": 7}, {"sum": 7}]'
     assert flow.start('no "JSON"').wait(PATIENCE).result == rb'["no \"JSON\"", "no \"JSON\""]'
+    assert flow.start().wait(PATIENCE).result == b'["", ""]'
     with pytest.raises(ringway.InvalidOption):
         flow.define("[a]\nsignal = true\ntask = 'wrap'")
 

@@ -21,7 +21,7 @@ from ringway import hooks
 from ringway.commits import OnCommit as OnCommit
 from ringway.commits import put_after_commit
 from ringway.core import arguments
-from ringway.core.annotations import Annotations
+from ringway.core.annotations import Annotations, is_step
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.calls import LimitedCall, read_call, task_in, write_call, write_result
 from ringway.core.job import ATTEMPTS, ON_FAILURE, TASK, TIMEOUT, CannotRun, Job, Reject, Terms
@@ -420,7 +420,13 @@ class Task(Generic[P, R, T]):
 
     def run(self, job: Job, args: Any, kwargs: Any) -> str | Awaitable[str]:
         """Calls the function for a job, and returns its result as JSON."""
-        self._check(args, kwargs, CannotRun)
+        try:
+            self._check(args, kwargs, CannotRun)
+        except CannotRun:
+            if args or kwargs or not is_step(job):
+                raise
+            # The server leaves out an empty payload, since other tasks have no parameter.
+            self._check(args := [""], kwargs, CannotRun)
         self._annotations.apply(job, args, kwargs)
         job.deliveries_max = 0 if self.retries is None or job.has_own_limit else self.retries + 1
         work: Callable[[], Any] = partial(self._function, *args, **kwargs)

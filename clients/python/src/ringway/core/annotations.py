@@ -34,6 +34,11 @@ _MAPPINGS = (dict, abc.Mapping, abc.MutableMapping)
 _ACCEPTED_SECONDS, _ACCEPTED_MAX = 600, 1024
 
 
+def is_step(job: Job) -> bool:
+    """Whether a job is a step of a workflow."""
+    return job.headers.get(REPLY_TO, b"").endswith(SUFFIX.encode())
+
+
 class Annotations:
     """Those of one function. They are evaluated for its first job, when all classes exist."""
 
@@ -93,7 +98,7 @@ class _Conversion:
         self._payload = job.payload
         self.losses: list[str] = []
         """What the types of a step lack of its argument, as if they were of an older version."""
-        self._is_step = job.headers.get(REPLY_TO, b"").endswith(SUFFIX.encode())
+        self._is_step = is_step(job)
 
     def of(self, value: Any, hint: Any, path: Path, keeps_tuples: bool = False) -> Any:
         """A value with the type of a hint. Raises ValueError if a model refuses it."""
