@@ -2,6 +2,7 @@ package ringway
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -136,7 +137,7 @@ func (q *Queue) restore(ctx context.Context, id uint64, saved recipe) (_ uint64,
 			id = declared
 		} else if refusedWith(err, ErrConflict) {
 			if id, err = q.open(ctx); err == nil {
-				err = q.resolveConflict(ctx, id, saved)
+				err = q.resolveConflict(ctx, saved)
 			}
 		}
 	} else if len(saved.options) > 0 {
@@ -154,13 +155,13 @@ func (q *Queue) restore(ctx context.Context, id uint64, saved recipe) (_ uint64,
 }
 
 // resolveConflict gives a queue its options back after another program was the first to declare it.
-// Without an update, the server sets only those that are safe. The error names the remaining ones.
-func (q *Queue) resolveConflict(ctx context.Context, id uint64, r recipe) error {
-	if r.updates {
-		return q.alter(ctx, id, r.options)
-	}
+// The server sets only those that are safe. The error names the remaining ones.
+func (q *Queue) resolveConflict(ctx context.Context, r recipe) error {
 	restore := &request{kind: wire.Control, body: wire.NewBody(1), partition: wire.HashOf(q.name)}
 	ask := object{"name": q.name, "options": r.options, "restores": true}
+	if r.updates {
+		ask["updated"] = slices.Collect(maps.Keys(r.options))
+	}
 	err := q.client.doJSON(ctx, restore, "declare", ask, nil)
 	if err == nil || isRefusedForGood(err) {
 		_, err = q.declare(ctx, r.options)

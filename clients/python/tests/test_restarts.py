@@ -267,15 +267,82 @@ def test_restored_options_remove_no_message(
 ) -> None:
     flags = [f"--data={tmp_path / 'data'}"] * has_data
     with Server(tmp_path, *flags) as server, ringway.connect(server.address) as client:
-        jobs = client.declare("jobs", messages_max=2, when_full="drop-oldest", ttl=600, lease=9)
+        jobs = client.declare("jobs", messages_max=2, when_full="drop-oldest", ttl=0.2, lease=9)
         server.ask("queue", "rm", "jobs")
         server.restart()
         with ringway.connect(server.address) as other:
             other.declare("jobs").put_many(["job"] * 5)
+        time.sleep(0.3)
         jobs.put("job")
         options = jobs.describe().options
         assert (jobs.stat()["ready"], options.ttl, options.lease) == (6, 0, 30 if has_data else 9)
-    assert "ttl of the queue jobs is no longer 600" in caplog.text
+    assert "ttl of the queue jobs is no longer 0.2" in caplog.text
+    assert "messages_max of the queue jobs is no longer 2" in caplog.text
+
+
+def test_limits_return_if_they_remove_no_message(server: Server) -> None:
+    limits: dict[str, Any] = {"ttl": 3600, "messages_max": 2}
+    with ringway.connect(server.address) as client, ringway.connect(server.address) as other:
+        jobs, theirs = client.declare("jobs", **limits), other.declare("jobs")
+        server.restart()
+        theirs.put_many(["job"] * 3)
+        assert jobs.stat()["ready"] == 3
+        assert other.declare("jobs", **limits).describe().options.ttl == 3600
+
+
+@pytest.mark.parametrize("old_updates", [False, True])
+@pytest.mark.parametrize("order", [1, -1], ids=["old first", "new first"])
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ({"ttl": 1}, {"ttl": 0}),
+        ({"ttl": 1}, {"ttl": 3600}),
+        (
+            {"messages_max": 2, "when_full": "drop-oldest"},
+            {"messages_max": 9, "when_full": "reject"},
+        ),
+    ],
+)
+def test_an_older_release_cannot_restore_options_that_keep_fewer_messages(
+    server: Server, old_updates: bool, order: int, before: Any, after: Any
+) -> None:
+    with ringway.connect(server.address) as client, ringway.connect(server.address) as other:
+        old = other.declare("jobs", update=old_updates, **before)
+        new = client.declare("jobs", update=True, **after)
+        server.restart()
+        options = [queue.options() for queue in (old, new)[::order]][-1]
+        assert {name: options[name] for name in after} == after
+
+
+def test_the_default_group_stays_deleted(server: Server) -> None:
+    with ringway.connect(server.address) as client:
+        jobs = client.declare("jobs")
+        audit = jobs.group("audit")
+        jobs.open_group("default").delete()
+        audit.pause()
+        server.restart()
+        assert [group.name for group in jobs.groups()] == ["audit"]
+        jobs.group("default")
+        server.restart()
+        assert {group.name for group in jobs.groups()} == {"audit", "default"}
+
+
+def test_the_last_change_of_a_client_counts_whichever_object_has_made_it(
+    server: Server, caplog: pytest.LogCaptureFixture
+) -> None:
+    with ringway.connect(server.address) as client:
+        jobs, again = client.declare("jobs", ttl=60, lease=9), client.declare("jobs")
+        jobs.pause("takes")
+        client.open("jobs").alter(ttl=0)
+        server.restart()
+        options = again.describe().options
+        assert (options.ttl, options.lease, again.describe().paused) == (0, 9, "takes")
+        assert "jobs is paused again" in caplog.text
+        server.ask("queue", "resume", "jobs")
+        assert jobs.describe().paused == "nothing"
+        client.open("jobs").resume()
+        server.restart()
+        assert jobs.describe().paused == "nothing"
 
 
 def test_a_waiting_consumer_leaves_the_options_to_the_application(server: Server) -> None:

@@ -347,12 +347,15 @@ pub struct Declare {
     /// queue then gets as many of these options as is safe.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restores: bool,
+    /// The restored options that the client has declared with an update. They replace other values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub updated: Vec<String>,
 }
 
 impl Declare {
     /// Returns an ordinary declaration.
     pub fn new(name: &str, options: Patch) -> Self {
-        Self { name: name.into(), options, restores: false }
+        Self { name: name.into(), options, ..Self::default() }
     }
 }
 

@@ -19,6 +19,7 @@ pub(crate) mod put;
 pub(crate) mod rationing;
 pub(crate) mod receives;
 pub(crate) mod remove;
+mod restoring;
 pub(crate) mod scheduled;
 pub(crate) mod series;
 pub(crate) mod settle;

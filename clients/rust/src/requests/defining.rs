@@ -50,7 +50,7 @@ client_methods! {
     }
 
     /// Like [`Client::declare_with`](crate::Client::declare_with), but changes the given options if
-    /// the queue has other values. It does that also when it restores the queue after a restart.
+    /// the queue has other values. After a restart it does that again, as far as it is safe.
     fn declare_or_update(&self, name: &str, options: &Patch) -> Result<(QueueId, bool), Error> {
         let (queue, created) = match self.declare_with(name, options).await {
             Err(error) if error.code() == Some(Code::Conflict) => {

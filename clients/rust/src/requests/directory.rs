@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use ringway_jobs::definition::Patch;
 use ringway_jobs::words::Controls;
-use ringway_protocol::request::GroupFlags;
+use ringway_protocol::request::{DEFAULT_GROUP_NAME, GroupFlags};
 use ringway_protocol::{GroupId, Level, QueueId, QueueOptions};
 
 /// Queues that are remembered. If there are more, the one that was stored first is forgotten.
@@ -46,6 +46,8 @@ pub(super) struct Remembered {
     /// Names the options of `declared` that replace those of another program after a restart.
     pub updated: Patch,
     pub groups: Vec<RememberedGroup>,
+    /// Whether this client has deleted the default group.
+    pub lacks_default_group: bool,
     pub patterns: Vec<String>,
     /// The controls, if this client has changed them.
     pub controls: Option<Box<Controls>>,
@@ -158,6 +160,7 @@ impl Directory {
             declared,
             updated,
             groups,
+            lacks_default_group: false,
             patterns,
             controls,
             features,
@@ -248,6 +251,7 @@ impl Directory {
         (id, flags): (GroupId, GroupFlags),
         is_needed: bool,
     ) -> GroupId {
+        self.change(queue, |known| known.lacks_default_group &= name != DEFAULT_GROUP_NAME);
         let mut known = self.known();
         let Some(queue) = known.find(queue).filter(|_| id != GroupId::DEFAULT) else { return id };
         let groups = &mut queue.groups;
@@ -290,7 +294,10 @@ impl Directory {
 
     /// Removes a deleted group from the entry of its queue.
     pub fn forget_group(&self, queue: QueueId, name: &str) {
-        self.change(queue, |known| known.groups.retain(|known| known.name != name));
+        self.change(queue, |known| {
+            known.groups.retain(|known| known.name != name);
+            known.lacks_default_group |= name == DEFAULT_GROUP_NAME;
+        });
     }
 
     /// Stores or removes a binding of a queue.

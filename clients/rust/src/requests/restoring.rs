@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ringway_jobs::definition::{Definition, Patch};
 use ringway_jobs::words::{Ask, Controls, Declare, Defined, FIRST_PARTITION};
 use ringway_protocol::reply::SHARD_COLUMNS;
-use ringway_protocol::request::{Binding, ChangeGroup, GroupOperation, Start};
+use ringway_protocol::request::{Binding, ChangeGroup, DEFAULT_GROUP_NAME, GroupOperation, Start};
 use ringway_protocol::{Code, Pattern, QueueId, QueueOptions, Reply, Request};
 
 use super::directory::{Moment, Remembered, RememberedGroup};
@@ -141,29 +141,22 @@ impl<L: Link> Hub<L> {
             Some(id) => id,
             None => {
                 let id = self.call_within(deadline, &Request::Open { name }, opened).await?;
-                self.update_again(&known, id, deadline).await.map(|()| id)?
+                self.update_again(&known, deadline).await.map(|()| id)?
             }
         };
         self.set_up_again(known, id, deadline).await?;
         Ok(Some(id))
     }
 
-    /// Gives a queue its options back after another program has declared it first: those that the
-    /// program has declared with an update, and those that the server finds safe.
-    async fn update_again(
-        &self,
-        known: &Remembered,
-        queue: QueueId,
-        deadline: Deadline,
-    ) -> Result<(), Error> {
+    /// Gives a queue its options back after another program has declared it first. The server
+    /// decides which of them are safe.
+    async fn update_again(&self, known: &Remembered, deadline: Deadline) -> Result<(), Error> {
         let Some(options) = known.declared.flatten() else { return Ok(()) };
         let all = Definition::plain(options).values();
-        if !known.updated.is_empty() {
-            let updated = all.only(|option| known.updated.get(option.name).is_some());
-            self.alter_if_possible(queue, updated, deadline).await?;
-        }
         let (name, wanted) = (&known.name, all.only(|it| !it.is_feature() && it.name != "level"));
-        let ask = Ask::Declare(Declare { restores: true, ..Declare::new(name, wanted.clone()) });
+        let updated = known.updated.iter().map(|(option, _)| option.to_owned()).collect();
+        let declare = Declare::new(name, wanted.clone());
+        let ask = Ask::Declare(Declare { restores: true, updated, ..declare });
         let restored = match self.send_control(deadline, QueueId(FIRST_PARTITION), &ask).await {
             Ok(Defined { options, .. }) => options,
             Err(error) if is_impossible(&error) => {
@@ -234,6 +227,9 @@ impl<L: Link> Hub<L> {
             self.alter_if_possible(id, known.features, deadline).await?;
         }
         let groups = self.restore_groups(id, known.groups, deadline).await?;
+        if known.lacks_default_group {
+            self.delete_default_group(id, deadline).await?;
+        }
         for pattern in &known.patterns {
             let pattern = Pattern::new(pattern).map_err(Error::Invalid)?;
             let bind = Request::Bind(Binding { queue: id, pattern });
@@ -241,6 +237,17 @@ impl<L: Link> Hub<L> {
         }
         self.directory.replace(before, id, groups, self.moment());
         Ok(())
+    }
+
+    /// Deletes the group that each new queue has. Without a consumer it would keep all messages.
+    async fn delete_default_group(&self, queue: QueueId, deadline: Deadline) -> Result<(), Error> {
+        let (name, operation) = (DEFAULT_GROUP_NAME, GroupOperation::Delete);
+        let delete = Request::Group(ChangeGroup { queue, name, operation });
+        match self.call_within(deadline, &delete, read!(Reply::Group { .. } => ())).await {
+            // It is the only group, or another program has deleted it.
+            Err(Error::Refused { code: Code::Conflict | Code::NoSuchGroup, .. }) => Ok(()),
+            deleted => deleted,
+        }
     }
 
     /// Sets the controls of a queue, unless another program has set some since the restart.

@@ -139,6 +139,22 @@ fn a_waiting_take_and_a_subscription_go_on_after_a_restart() {
     });
 }
 
+#[test]
+fn the_default_group_stays_deleted_until_it_is_created_again() {
+    let plane = start(None, false);
+    let client = connect(&plane);
+    let queue = client.declare("orders", None).unwrap();
+    let create = |name| client.create_group(queue, name, Start::Latest, GroupFlags::default());
+    let names = || Vec::from_iter(client.groups(queue).unwrap().into_iter().map(|it| it.name));
+    create("audit").unwrap();
+    client.delete_group(queue, "default").unwrap();
+    let plane = restart(plane);
+    assert_eq!(names(), ["audit"]);
+    create("default").unwrap();
+    let _plane = restart(plane);
+    assert_eq!(names(), ["default", "audit"]);
+}
+
 /// A program that polls must not get an error while the client is connecting.
 #[test]
 fn a_program_that_looks_without_waiting_goes_on_after_a_restart() {

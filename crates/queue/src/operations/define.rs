@@ -18,9 +18,6 @@ use crate::state::catalog::{before_lift, defaults_for, fit};
 use crate::state::features::{JSON_BYTES_MAX, TOO_LONG};
 use crate::store::Store;
 
-/// The options by which a queue can remove the messages that it holds.
-const REMOVING: [&str; 5] = ["messages_max", "bytes_max", "full_policy", "ttl_ms", "idle_ms"];
-
 pub(crate) fn invalid(sentence: impl Into<String>) -> Refused {
     Refused { code: Code::InvalidOption, sentence: sentence.into() }
 }
@@ -71,23 +68,6 @@ impl Store {
             differences.join(", ")
         );
         Err(Refused { code: Code::Conflict, sentence })
-    }
-
-    /// Returns the definition that a queue has after a client has restored these options. A server
-    /// without a data directory has lost the queue, and another program has declared it first.
-    ///
-    /// The options that this program has chosen stay, and so do its messages. A server that stores
-    /// its queues has lost none, so its queue of that name is another one.
-    pub fn resolve_restoring(&self, name: &str, patch: &Patch) -> Result<Definition, Refused> {
-        let id = self.open(name)?;
-        let (queue, old) = (self.catalog.get(id)?, self.definition_of(id)?);
-        let defaults = self.default_definition(&queue.name);
-        let may_be_lost = defaults.options.level.is_memory() || self.awaits_options(id);
-        let restored = patch.only(|it| {
-            let is_safe = queue.logs.live() == 0 || !REMOVING.contains(&it.name);
-            may_be_lost && is_safe && it.name != "level" && it.of(&old) == it.of(&defaults)
-        });
-        self.resolve(&queue.name, &old, &restored)
     }
 
     /// Returns true if a declaration can still give the queue other options. A consumer that starts

@@ -55,6 +55,9 @@ pub(crate) struct Queue {
     pub has_attributes: bool,
     /// Whether an administrator has named a limit on messages or bytes, which SQS must not lift.
     pub has_chosen_limits: bool,
+    /// A set bit for each option that removes messages, if a request has named it. This is not
+    /// stored: it matters only after a restart that has lost the queues.
+    pub named: u8,
     /// Whether a put may have to check more than the limits: see [`Queue::is_careful`].
     special: bool,
     pub pause: Pause,
@@ -168,6 +171,7 @@ impl Queue {
             has_headers: false,
             has_attributes: false,
             has_chosen_limits: false,
+            named: 0,
             special: false,
             pause: Pause::default(),
             quotas: 0,

@@ -110,6 +110,7 @@ impl Performer {
             Request::Remove { queue, sequences } => self.remove(ids, queue, sequences, out)?,
             Request::Alter { queue, options } => {
                 self.stores.of(queue).alter(queue, options, self.now)?;
+                self.stores.of(queue).note_named(queue, None)?;
                 self.choose_limits(asker.origin.identity.user, queue)?;
                 self.note_altered(queue);
                 reply::done(out, kind, ids);

@@ -46,6 +46,7 @@ impl Performer {
         self.stores.of(queue).define(queue, new, self.now)?;
         let (Patching::Alter(_, patch) | Patching::Declare(Declare { options: patch, .. })) =
             request;
+        self.stores.of(queue).note_named(queue, Some(patch))?;
         let restores = matches!(request, Patching::Declare(it) if it.restores);
         if !restores && ["messages_max", "bytes_max"].iter().any(|name| patch.get(name).is_some()) {
             self.choose_limits(user, queue)?;
@@ -70,6 +71,7 @@ impl Performer {
                 (queue, false)
             }
         };
+        self.stores.of(queue).note_named(queue, None)?;
         // The request also fits a queue whose limits were lifted.
         if options.bytes_max == self.stores.get(queue).options(queue)?.bytes_max {
             self.choose_limits(user, queue)?;
@@ -120,8 +122,9 @@ impl Performer {
         queue.is_some_and(is_spread) || will_be && self.stores.partitions().shards() > 1
     }
 
-    fn restored(&self, Declare { name, options, .. }: &Declare) -> Result<Definition, Refused> {
-        self.stores.get(self.stores.partitions().id_named(name)).resolve_restoring(name, options)
+    fn restored(&self, declare: &Declare) -> Result<Definition, Refused> {
+        let store = self.stores.get(self.stores.partitions().id_named(&declare.name));
+        store.resolve_restoring(declare, self.now)
     }
 
     /// Returns the definition that a request leads to, if the user may give it. Changes nothing.
@@ -133,7 +136,7 @@ impl Performer {
                 let new = store.resolve(&QueueName::new(name)?, &old, patch)?;
                 (name, Some(old), new)
             }
-            Patching::Declare(declare @ Declare { name, options, restores }) => {
+            Patching::Declare(declare @ Declare { name, options, restores, .. }) => {
                 self.gate.check(user, None, name)?;
                 let store = self.stores.get(self.stores.partitions().id_named(name));
                 let old = store.open(name).and_then(|queue| store.definition_of(queue)).ok();

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
+from weakref import WeakValueDictionary
 
 from ringway.aio.bound import Bound
 from ringway.aio.carrier import Carrier
@@ -18,6 +19,7 @@ from ringway.core.control import FIRST_PARTITION, Schedule, read_schedule
 from ringway.core.options import OptionValues, patch_of
 from ringway.core.records import NewMessage
 from ringway.core.replies import Binding, Listed, Published
+from ringway.core.setup import Setup
 from ringway.engine import State
 from ringway.errors import InvalidArgument
 from ringway.settings import Settings, hosts_of, is_encrypted, read_token, token_of, variable
@@ -94,6 +96,8 @@ class Client:
         self.carrier = Carrier(settings)
         self.requester = Requester(self.carrier)
         self.bound = Bound(self.carrier)
+        self.setups: WeakValueDictionary[int, Setup] = WeakValueDictionary()
+        """By the ids of their queues."""
 
     async def __aenter__(self) -> Client:
         return self

@@ -111,7 +111,9 @@ class Group(Source):
 
         self.number, self._queue_id = await self._queue.ask(make, timeout)
         if op == _DELETE:
-            self._queue.restore(f"group {self.name}", None)
+            # Each new queue has the default group, which would keep all messages.
+            deletion = _delete_default if self.name == "default" else None
+            self._queue.restore(f"group {self.name}", deletion)
         elif self._start is not None:
             again = partial(_create, self.name, _start_again(self._start), flags)
             self._queue.restore(f"group {self.name}", again)
@@ -119,6 +121,10 @@ class Group(Source):
 
 def _create(name: str, start: tuple[int, int], flags: int, queue: int) -> Request[Any]:
     return requests.group(queue, _CREATE, name, *start, flags)
+
+
+def _delete_default(queue: int) -> Request[Any]:
+    return requests.group(queue, _DELETE, "default", 0, 0, 0)
 
 
 def _listed(queue: int) -> Request[tuple[int, list[GroupFigures]]]:

@@ -46,6 +46,7 @@ from ringway.core.replies import (
 )
 from ringway.core.requests import Request
 from ringway.core.routing import Spreading
+from ringway.core.setup import Setup
 from ringway.core.waiting import Waiting
 from ringway.errors import (
     Conflict,
@@ -54,6 +55,7 @@ from ringway.errors import (
     Forbidden,
     InvalidArgument,
     InvalidOption,
+    NoSuchGroup,
     NoSuchQueue,
     OtherShard,
     RingwayError,
@@ -113,13 +115,9 @@ class Queue(Source, Scheduled):
         self._declare = declare
         self._was_found = False
         self._dataset: int | None = None
-        self._options = options
-        self._updated: dict[str, Any] = {}
-        """The options that replace those of another program after a restart."""
-        self._controls: dict[str, Any] = {}
+        self._setup = Setup(options=options)
         self._place: _Place | None = None
         self._spreading = Spreading()
-        self._restored: dict[str, Callable[[int], Request[Any]]] = {}
 
     def __repr__(self) -> str:
         return f"<Queue {self.name}>"
@@ -258,6 +256,7 @@ class Queue(Source, Scheduled):
         self._client.bound.rename(self.name, name)
         self.name = name
         self._place = _Place(number, self._carrier.engine.losses)
+        self._share_setup(number, is_complete=True)
 
     async def pause(self, what: Pause = "both") -> None:
         """Pauses puts, takes, or both, until :meth:`resume`."""
@@ -425,15 +424,16 @@ class Queue(Source, Scheduled):
         if patch and (defined := await self._carrier.call(self._declaration(patch))):
             self._place, self._was_found = _Place(defined["queue"], losses), True
             self._dataset = self._carrier.engine.dataset
+            self._share_setup(defined["queue"])
             self._remember(patch, defined["options"])
             return
         # Without options, or for a server that knows no patches.
         values = values_of(only(patch, features=False))
-        self._options = options_of(values) if values else None
+        self._setup.options = options_of(values) if values else None
         await self.find()
         await self.configure(only(patch, features=True))
 
-    def _declaration(self, patch: dict[str, Any], **fields: bool) -> Request[Any]:
+    def _declaration(self, patch: dict[str, Any], **fields: object) -> Request[Any]:
         declare = {"name": self.name, "options": patch, **fields}
         request = requests.patch(FIRST_PARTITION, "declare", declare)
         return replace(request, partition=self._carrier.engine.partition_of(self.name))
@@ -445,19 +445,19 @@ class Queue(Source, Scheduled):
         except Conflict:
             await self.declare({})
             await self.alter(**values_of(patch))
-        self._updated = only(patch, features=False)
+        self._setup.updated.update(only(patch, features=False))
 
     def _remember(self, patch: dict[str, Any], result: dict[str, Any]) -> None:
         """Keeps the result of a patch for a server that loses its queues."""
+        setup = self._setup
         if only(patch, features=False):
-            self._updated = {name: patch.get(name, it) for name, it in self._updated.items()}
-            level = patch.get("level", self._options.level if self._options else None)
-            self._options = options_of(values_of(only(result, features=False)) | {"level": level})
+            level = patch.get("level", setup.options.level if setup.options else None)
+            setup.options = options_of(values_of(only(result, features=False)) | {"level": level})
         if controls := only(patch, features=True):
-            self._controls |= controls
+            setup.controls |= controls
             # Older servers know only "configure", which gets no new options.
-            request = "alter" if "strict_declare" in self._controls else "configure"
-            configure = partial(requests.control, name=request, value=self._controls)
+            request = "alter" if "strict_declare" in setup.controls else "configure"
+            configure = partial(requests.control, name=request, value=setup.controls)
             self.restore("controls", configure)
 
     async def configure(self, controls: dict[str, Any]) -> None:
@@ -520,7 +520,7 @@ class Queue(Source, Scheduled):
             losses = self._carrier.engine.losses
             partition = self._carrier.engine.partition_of(self.name)
             if self._declare:
-                request = requests.declare(self.name, self._options, partition)
+                request = requests.declare(self.name, self._setup.options, partition)
             else:
                 request = requests.open_queue(self.name, partition)
             try:
@@ -531,26 +531,41 @@ class Queue(Source, Scheduled):
                 # After a restart another program has declared it with other options.
                 request = requests.open_queue(self.name, partition)
                 number = await self._carrier.call(request, deadline)
-                await self._update_again(number, deadline)
+                if number != self._setup.queue:
+                    await self._update_again(deadline)
             place, dataset = _Place(number, losses), self._carrier.engine.dataset
-            for restore in list(self._restored.values()):
-                # The group exists with other flags, or only another user may set the controls.
-                with suppress(Conflict, Forbidden):
-                    await self._carrier.call(restore(place.id), deadline)
+            if self._was_found and number != self._setup.queue:
+                await self._set_up_again(number, deadline)
+            self._share_setup(number, is_complete=self._was_found)
             self._place, self._was_found, self._dataset = place, True, dataset
         return self._place
 
-    async def _update_again(self, number: int, deadline: Timeout) -> None:
+    def _share_setup(self, number: int, is_complete: bool = False) -> None:
+        """Notes the queue's id. A new object takes the setup of the client's other ones."""
+        shared = self._client.setups.setdefault(number, self._setup)
+        if not is_complete:
+            shared.options = self._setup.options or shared.options
+            self._setup = shared
+        self._setup.queue = number
+
+    async def _set_up_again(self, number: int, deadline: Timeout) -> None:
+        for request in self._setup.requests(number):
+            # Another program has changed the groups, or only another user may set the controls.
+            with suppress(Conflict, Forbidden, NoSuchGroup):
+                await self._carrier.call(request, deadline)
+        if "pause" in self._setup.parts:
+            log.warning("after a restart, the queue %s is paused again", self.name)
+
+    async def _update_again(self, deadline: Timeout) -> None:
         """Gives the queue its options back after another program has declared it first.
 
-        These are the options of an update, and those that the server finds safe.
+        The server decides which of them are safe.
         """
-        wanted = patch_of(asdict(self._options or Options()))
+        wanted = patch_of(asdict(self._setup.options or Options()))
         wanted.pop("level", None)
+        request = self._declaration(wanted, restores=True, updated=sorted(self._setup.updated))
         try:
-            if self._updated:
-                await self._carrier.call(requests.patch(number, "alter", self._updated), deadline)
-            defined = await self._carrier.call(self._declaration(wanted, restores=True), deadline)
+            defined = await self._carrier.call(request, deadline)
         except (Forbidden, InvalidOption, Unsupported) as error:
             log.warning("the queue %s has lost its options in a restart: %s", self.name, error)
             return
@@ -567,9 +582,9 @@ class Queue(Source, Scheduled):
 
     def restore(self, what: str, request: Callable[[int], Request[Any]] | None) -> None:
         """Stores a request that restores a part of the queue after a restart; None removes it."""
-        self._restored.pop(what, None)
+        self._setup.parts.pop(what, None)
         if request:
-            self._restored[what] = request
+            self._setup.parts[what] = request
 
     async def describe_once(self, timeout: Timeout = None) -> Description:
         """The description of the queue, which is requested once."""

@@ -6,6 +6,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
+from weakref import WeakValueDictionary
 
 from ringway.blocking.bound import Bound
 from ringway.blocking.carrier import Carrier
@@ -19,6 +20,7 @@ from ringway.core.control import FIRST_PARTITION, Schedule, read_schedule
 from ringway.core.options import OptionValues, patch_of
 from ringway.core.records import NewMessage
 from ringway.core.replies import Binding, Listed, Published
+from ringway.core.setup import Setup
 from ringway.engine import State
 from ringway.errors import InvalidArgument
 from ringway.settings import Settings, hosts_of, is_encrypted, read_token, token_of, variable
@@ -95,6 +97,8 @@ class Client:
         self.carrier = Carrier(settings)
         self.requester = Requester(self.carrier)
         self.bound = Bound(self.carrier)
+        self.setups: WeakValueDictionary[int, Setup] = WeakValueDictionary()
+        """By the ids of their queues."""
 
     def __enter__(self) -> Client:
         return self
