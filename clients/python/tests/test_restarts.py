@@ -276,8 +276,8 @@ def test_restored_options_remove_no_message(
         jobs.put("job")
         options = jobs.describe().options
         assert (jobs.stat()["ready"], options.ttl, options.lease) == (6, 0, 30 if has_data else 9)
-    assert "ttl of the queue jobs is no longer 0.2" in caplog.text
-    assert "messages_max of the queue jobs is no longer 2" in caplog.text
+    left_out = ["ttl of the queue jobs is no longer 0.2", "messages_max of the queue jobs is no"]
+    assert all(it in caplog.text for it in (["jobs was replaced"] if has_data else left_out))
 
 
 def test_limits_return_if_they_remove_no_message(server: Server) -> None:
@@ -343,6 +343,46 @@ def test_the_last_change_of_a_client_counts_whichever_object_has_made_it(
         client.open("jobs").resume()
         server.restart()
         assert jobs.describe().paused == "nothing"
+
+
+@pytest.mark.parametrize("first_call", ["publish", "put"])
+def test_the_successor_of_a_deleted_queue_keeps_its_own_setup(
+    tmp_path: Path, first_call: str
+) -> None:
+    data = f"--data={tmp_path / 'data'}"
+    with Server(tmp_path, data) as server, ringway.connect(server.address) as client:
+        jobs = client.declare("jobs", ttl=60, update=True)
+        jobs.bind("orders")
+        jobs.group("audit")
+        jobs.open_group("default").delete()
+        jobs.pause()
+        with ringway.connect(server.address) as other:
+            other.open("jobs").delete()
+            successor = other.declare("jobs")
+            successor.group("billing")
+            successor.put("kept")
+            server.restart()
+            if first_call == "publish":
+                assert client.publish("orders", "news").matched == 0
+            jobs.put("new")
+            assert [it.payload for it in successor.take(9)] == [b"kept", b"new"]
+            assert [group.name for group in successor.groups()] == ["default", "billing"]
+            assert (successor.describe().options.ttl, other.bindings()) == (0, [])
+
+
+def test_one_object_declares_and_another_binds_renames_or_deletes(server: Server) -> None:
+    with ringway.connect(server.address) as client:
+        _, renamed, deleted = (client.declare(name) for name in ("bound", "old", "deleted"))
+        client.open("bound").bind("orders")
+        new = client.open("old")
+        new.rename("new")
+        client.open("deleted").delete()
+        server.restart()
+        assert client.publish("orders", "news").matched == 1
+        new.put("job")
+        for queue in (renamed, deleted):
+            with pytest.raises(ringway.NoSuchQueue):
+                queue.put("job")
 
 
 def test_a_waiting_consumer_leaves_the_options_to_the_application(server: Server) -> None:

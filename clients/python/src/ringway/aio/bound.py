@@ -43,6 +43,12 @@ class Bound:
             if key[0] == name and (queue := self._queues.pop(key, None)):
                 queue.restore(f"bind {key[1]}", None)
 
+    def drop(self, queue: Queue) -> None:
+        """Forgets the bindings that were made through one object."""
+        for key, known in list(self._queues.items()):
+            if known is queue:
+                self._queues.pop(key, None)
+
     def rename(self, old: str, new: str) -> None:
         """Follows a queue to its new name."""
         for name, pattern in list(self._queues):

@@ -112,10 +112,9 @@ class Queue(Source, Scheduled):
     def __init__(self, client: Client, name: str, declare: bool, options: Options | None) -> None:
         super().__init__(client.carrier, name)
         self._client = client
-        self._declare = declare
         self._was_found = False
         self._dataset: int | None = None
-        self._setup = Setup(options=options)
+        self._setup = Setup(is_declared=declare, options=options)
         self._place: _Place | None = None
         self._spreading = Spreading()
 
@@ -256,7 +255,8 @@ class Queue(Source, Scheduled):
         self._client.bound.rename(self.name, name)
         self.name = name
         self._place = _Place(number, self._carrier.engine.losses)
-        self._share_setup(number, is_complete=True)
+        self._setup = self._client.setups[number] = self._setup.take()
+        self._setup.queue = number
 
     async def pause(self, what: Pause = "both") -> None:
         """Pauses puts, takes, or both, until :meth:`resume`."""
@@ -275,7 +275,7 @@ class Queue(Source, Scheduled):
     async def delete(self) -> int:
         """Deletes the queue and returns the number of its messages."""
         messages = await self.ask(requests.delete)
-        self._declare = False
+        self._setup.take()
         self._client.bound.remove(self.name)
         return messages
 
@@ -519,7 +519,7 @@ class Queue(Source, Scheduled):
             deadline = self._carrier.engine.deadline(timeout)
             losses = self._carrier.engine.losses
             partition = self._carrier.engine.partition_of(self.name)
-            if self._declare:
+            if self._setup.is_declared:
                 request = requests.declare(self.name, self._setup.options, partition)
             else:
                 request = requests.open_queue(self.name, partition)
@@ -544,7 +544,8 @@ class Queue(Source, Scheduled):
         """Notes the queue's id. A new object takes the setup of the client's other ones."""
         shared = self._client.setups.setdefault(number, self._setup)
         if not is_complete:
-            shared.options = self._setup.options or shared.options
+            shared.is_declared |= self._setup.is_declared
+            shared.options = shared.options or self._setup.options
             self._setup = shared
         self._setup.queue = number
 
@@ -663,10 +664,27 @@ class Queue(Source, Scheduled):
     async def _find_again(self, place: _Place, deadline: Deadline) -> _Place:
         """Finds the queue after its id was refused. The refused request had no effect, so it can be
         repeated with the new id."""
-        if not await self._has_lost_queues(place, deadline):
-            await self._check_name(deadline)
-        self._place = None
-        return await self.find(deadline)
+        if await self._has_lost_queues(place, deadline):
+            self._place = None
+            return await self.find(deadline)
+        # Either the refusal has concerned another queue in the request, or this one was deleted.
+        engine = self._carrier.engine
+        losses, setup = engine.losses, self._setup
+        request = requests.open_queue(self.name, engine.partition_of(self.name))
+        try:
+            number = await self._carrier.call(request, deadline)
+        except NoSuchQueue:
+            self._setup = Setup()
+            raise
+        if number != setup.queue:
+            # The groups, bindings and pauses of the deleted queue do not concern its successor.
+            if setup.options or setup.parts:
+                log.warning("the queue %s was replaced, and has lost its setup", self.name)
+            self._client.bound.drop(self)
+            self._setup = Setup(is_declared=setup.is_declared, options=setup.options)
+            self._share_setup(number)
+        self._place = place = _Place(number, losses)
+        return place
 
     async def _has_lost_queues(self, place: _Place, deadline: Deadline) -> bool:
         """Whether the queue was found on another server, or before a restart that has lost it."""
@@ -677,15 +695,6 @@ class Queue(Source, Scheduled):
         # The queues are as old as the data directory, if there is one.
         age_ms = max(figures.get("uptime_ms", 0), figures.get("data_age_ms", 0))
         return age_ms / 1000 <= place.age()
-
-    async def _check_name(self, deadline: Deadline) -> None:
-        """Raises if the queue was deleted. The refusal may have concerned another queue."""
-        partition = self._carrier.engine.partition_of(self.name)
-        try:
-            await self._carrier.call(requests.open_queue(self.name, partition), deadline)
-        except NoSuchQueue:
-            self._declare = False
-            raise
 
     async def _describe(self, timeout: Timeout) -> Description:
         description = await self.ask(requests.describe, timeout)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ringway.core.options import Options
@@ -16,6 +16,8 @@ class Setup:
 
     queue: int = 0
     """The id of the queue that has all of it."""
+    is_declared: bool = False
+    """Whether the client may create the queue."""
     options: Options | None = None
     updated: set[str] = field(default_factory=set)
     """The options that replace those of another program, by their names in a request."""
@@ -27,3 +29,9 @@ class Setup:
         """The requests of the parts. Only a queue with other groups can lose its default one."""
         parts = sorted(self.parts.copy().items(), key=lambda it: it[0] == "group default")
         return [make(queue) for _, make in parts]
+
+    def take(self) -> Setup:
+        """Returns a copy, and restores nothing any more: the queue has lost its name."""
+        copy = replace(self)
+        self.is_declared, self.parts = False, {}
+        return copy
