@@ -116,13 +116,16 @@ fn seeds_pass_and_try_everything() {
 #[test]
 fn workflows_end_whatever_happens() {
     let mut tally: BTreeMap<&str, u64> = BTreeMap::new();
-    let options = Options { workflows: true, ..Options::default() };
-    let seeds = or_at_night(6, WORKFLOW_SEEDS);
-    for seed in 0..seeds {
+    let add = |tally: &mut BTreeMap<&str, u64>, seed, data| {
+        let options = Options { workflows: true, data, ..Options::default() };
         let report = run(seed, options).unwrap_or_else(|failure| panic!("{failure}"));
         report.tally.into_iter().for_each(|(name, count)| *tally.entry(name).or_default() += count);
-    }
+    };
+    let seeds = or_at_night(6, WORKFLOW_SEEDS);
+    (0..seeds).for_each(|seed| add(&mut tally, seed, false));
     assert!(tally["workflows done"] >= 4 * seeds, "{tally:?}");
+    // Few crashes fall between a transfer and its reply, so further seeds look for that.
+    let mut further = seeds..10 * WORKFLOW_SEEDS;
     for name in [
         "steps that failed",
         "jobs done",
@@ -134,8 +137,10 @@ fn workflows_end_whatever_happens() {
         "process crashes",
         "power failures",
     ] {
-        let has_happened = tally.get(name).is_some_and(|times| *times > 0);
-        assert!(has_happened || seeds < WORKFLOW_SEEDS, "no seed had {name}: {tally:?}");
+        while seeds == WORKFLOW_SEEDS && tally.get(name).is_none_or(|times| *times == 0) {
+            let seed = further.next().unwrap_or_else(|| panic!("no seed had {name}: {tally:?}"));
+            add(&mut tally, seed, true);
+        }
     }
 }
 
