@@ -5,7 +5,7 @@
 //! exchange a [`Steer`] and a [`GroupState`].
 
 use crate::jobs::Done;
-use crate::limits::DOUBT_TICKS;
+use crate::limits::{DOUBT_TICKS, REPEAT_TICKS};
 use crate::node::{Guidance, Node, NodeConfig, Output};
 use crate::placement::Replica;
 use crate::refusals;
@@ -69,6 +69,8 @@ pub struct Group {
     has_caught_up: bool,
     /// The term whose leader the coordinator has given up, and the tick at which it did.
     orphaned: Option<(u64, u64)>,
+    /// The last tick at which it did not lead.
+    followed_at: u64,
 }
 
 impl Group {
@@ -77,8 +79,8 @@ impl Group {
     /// # Errors
     /// See [`StorageError`].
     pub fn open(config: NodeConfig) -> Result<Self, StorageError> {
-        let (steer, told, has_caught_up, orphaned) = Default::default();
-        Ok(Self { node: Node::open(config)?, steer, told, has_caught_up, orphaned })
+        let (steer, told, has_caught_up, orphaned, followed_at) = Default::default();
+        Ok(Self { node: Node::open(config)?, steer, told, has_caught_up, orphaned, followed_at })
     }
 
     /// Returns its node.
@@ -196,16 +198,20 @@ impl Group {
     }
 
     /// A host that is cut off only hands over to one that is not. Otherwise the lead would go round
-    /// without a pause while group 0 has no leader, and this load would prevent its election.
+    /// without a pause while group 0 has no leader, and this load would prevent its election. The
+    /// reports that a new leader has may be from before an outage, so it waits for the next ones.
     fn hand_over_if_wished(&mut self) {
         if self.node.is_leader() {
-            let is_better = |id: &u64| !self.node.report_of(*id).lacks_coordinator;
+            let has_reports = self.node.now() > self.followed_at + REPEAT_TICKS;
+            let is_better = |id: &u64| has_reports && !self.node.report_of(*id).lacks_coordinator;
             let to = match self.steer.is_cut_off {
                 true => self.node.successor().filter(is_better),
                 false => self.wish(),
             };
             let to = to.filter(|to| *to != self.node.id() && self.node.can_lead(*to));
             to.into_iter().for_each(|to| self.node.move_lead(to));
+        } else {
+            self.followed_at = self.node.now();
         }
     }
 

@@ -330,6 +330,12 @@ fn check_seeds(splits: bool, expected: &[&str]) {
     }
 }
 
+/// After an outage, each new leader of a group handed over to a host that was cut off too.
+#[test]
+fn old_reports_cause_no_loop_of_elections() {
+    run(98_001, true, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn a_seed_repeats_its_plane() {
     assert_eq!(run(2, false, None), run(2, false, None));
