@@ -111,7 +111,7 @@ func (q *Queue) replay(ctx context.Context, id uint64, extras map[extra][]byte) 
 			_, err = q.client.do(ctx, &r)
 		}
 		if err == nil && it.kind == extraPause {
-			q.client.config.logger.Warn("ringway: a restored queue is paused again", "queue", q.name)
+			q.client.config.logger.Warn("ringway: a restored queue is paused", "queue", q.name)
 		}
 		if err == nil || it.kind == extraDeletedGroup && refusedWith(err, ErrNoSuchGroup) {
 			continue
