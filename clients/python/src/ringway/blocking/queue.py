@@ -535,20 +535,19 @@ class Queue(Source, Scheduled):
                 if number != self._setup.queue:
                     self._update_again(deadline)
             place, dataset = _Place(number, losses), self._carrier.engine.dataset
-            if self._was_found and number != self._setup.queue:
+            if not self._was_found:
+                self._share_setup(number)
+            elif number != self._setup.queue:
                 self._set_up_again(number, deadline)
-            self._share_setup(number, is_complete=self._was_found)
             self._place, self._was_found, self._dataset = place, True, dataset
         return self._place
 
-    def _share_setup(self, number: int, is_complete: bool = False) -> None:
+    def _share_setup(self, number: int) -> None:
         """Notes the queue's id. A new object takes the setup of the client's other ones."""
         shared = self._client.setups.setdefault(number, self._setup)
-        if not is_complete:
-            shared.is_declared |= self._setup.is_declared
-            shared.options = shared.options or self._setup.options
-            self._setup = shared
-        self._setup.queue = number
+        shared.is_declared |= self._setup.is_declared
+        shared.options = shared.options or self._setup.options
+        self._setup, shared.queue = shared, number
 
     def _set_up_again(self, number: int, deadline: Timeout) -> None:
         for request in self._setup.requests(number):
@@ -557,6 +556,8 @@ class Queue(Source, Scheduled):
                 self._carrier.call(request, deadline)
         if "pause" in self._setup.parts:
             log.warning("after a restart, the queue %s is paused again", self.name)
+        self._setup.queue = number
+        self._client.setups.setdefault(number, self._setup)
 
     def _update_again(self, deadline: Timeout) -> None:
         """Gives the queue its options back after another program has declared it first.
