@@ -25,8 +25,8 @@ func TestARequestLeavesAShortcutThatLosesItsPackets(t *testing.T) {
 	until(ctx, t, "the shortcut is there", client.IsDirect)
 	shortcut := last.Load()
 	check(t, must(shortcut.SyscallConn())(t).Control(func(fd uintptr) {
-		dropAll := []syscall.SockFilter{{Code: syscall.BPF_RET}}
-		check(t, syscall.AttachLsf(int(fd), dropAll))
+		// No packet has such a long time to live, so the kernel drops them all.
+		check(t, syscall.SetsockoptInt(int(fd), syscall.IPPROTO_IP, syscall.IP_MINTTL, 255))
 	}))
 	for _, q := range queues {
 		must(q.Options(ctx))(t)

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ringway_client::{Client, Options, Pipeline, Request};
 use ringway_protocol::greeting::{Greet, Welcome, stream_for};
+use ringway_shards::machine::deafness::drop_arriving_packets;
 
 use crate::command::{Server, free_address, run};
 use crate::waiting::until;
@@ -109,13 +110,12 @@ fn a_request_leaves_a_shortcut_that_loses_its_packets() {
     let client = Client::connect(&proxy, &options).expect("it greets");
     becomes_direct(&client);
     let shortcut = accepted.try_iter().nth(1).expect("a second connection");
-    let drop_all = socket2::SockFilter::new(6, 0, 0, 0);
-    socket2::SockRef::from(&shortcut).attach_filter(&[drop_all]).expect("a filter");
+    drop_arriving_packets(&shortcut).expect("any user may do this");
     becomes_direct(&client);
 }
 
 /// Returns an address that leads to the first server while that listens, and then to the standby.
-fn proxy_to(first: &str, standby: &str) -> String {
+pub fn proxy_to(first: &str, standby: &str) -> String {
     watched_proxy_to(first, standby, drop)
 }
 

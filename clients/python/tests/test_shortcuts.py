@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import os
 import signal
 import socket
-import struct
 import subprocess
 import time
 from collections.abc import Iterator
@@ -450,8 +448,6 @@ def test_a_request_leaves_a_shortcut_that_loses_its_packets(
         until(lambda: queue.stat() and is_direct(client, queue.name))
         [way] = client.carrier.engine._router._shortcuts.values()
         assert way._connection and way._connection.transport
-        so_attach_filter, drop_all = 26, ctypes.create_string_buffer(struct.pack("H6x", 6))
-        way._connection.transport.get_extra_info("socket").setsockopt(
-            socket.SOL_SOCKET, so_attach_filter, struct.pack("HP", 1, ctypes.addressof(drop_all))
-        )
+        ip_minttl = 21  # no packet has such a long time to live, so the kernel drops them all
+        way._connection.transport.get_extra_info("socket").setsockopt(socket.SOL_IP, ip_minttl, 255)
         assert queue.stat()["ready"] == 0

@@ -9,6 +9,7 @@ pub mod buffer_rings;
 pub mod capabilities;
 pub mod cgroup;
 pub mod clock;
+pub mod deafness;
 pub mod doorbell;
 pub mod driver;
 pub mod executor;

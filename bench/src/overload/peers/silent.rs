@@ -7,7 +7,7 @@ use ringway_client::{Outbox, QueueOptions, Request};
 use ringway_protocol::limits::{CREDIT_BYTES_MAX, CREDIT_MESSAGES_MAX};
 use ringway_protocol::request::{Subscribe, Take};
 use ringway_protocol::{FullPolicy, GroupId};
-use socket2::{SockFilter, SockRef};
+use ringway_shards::machine::deafness::drop_arriving_packets;
 
 use super::{Outcome, Place, batch, encoded};
 use crate::queue_figures::take;
@@ -23,9 +23,6 @@ const NEXT_CONSUMER: Duration = Duration::from_millis(100);
 const OWED_BYTES: usize = 1000;
 /// How long a take waits.
 const WAIT_MS: u32 = 60_000;
-
-/// A classic filter program that drops everything that arrives for the socket.
-const DROP_ALL: SockFilter = SockFilter::new(0x06, 0, 0, 0);
 
 /// Each consumer is pushed as much as a credit allows and reads none of it.
 pub fn stop_reading(place: &Place) -> Outcome {
@@ -98,7 +95,7 @@ pub fn vanish(place: &Place) -> Outcome {
     let mut peers = greeted(&place.address, "", place.count)?;
     place.ready();
     for peer in &mut peers {
-        SockRef::from(&*peer).attach_filter(&[DROP_ALL])?;
+        drop_arriving_packets(peer)?;
         peer.write_all(&encoded(Request::Echo(&[0; OWED_BYTES])))?;
     }
     place.stay();
