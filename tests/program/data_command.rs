@@ -111,6 +111,20 @@ fn a_copy_of_a_running_server_has_all_acknowledged_messages() {
 }
 
 #[test]
+fn a_server_that_starts_from_a_backup_repeats_no_id_of_a_queue() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (directory, copy) = (folder.path().join("queues"), folder.path().join("copy"));
+    let declare = |server: Server| {
+        let client = server.client();
+        Vec::from_iter((0..50).map(|it| client.declare(&format!("q{it}"), None).expect("declared")))
+    };
+    let server = serve(&directory);
+    run(&["data", "backup", text(&directory), text(&copy)]).well();
+    let lost = declare(server);
+    assert!(declare(serve(&copy)).iter().all(|id| !lost.contains(id)));
+}
+
+#[test]
 fn a_directory_without_data_is_wrong_usage() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     for verb in ["ls", "check"] {

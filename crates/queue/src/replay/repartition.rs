@@ -21,7 +21,7 @@ use ringway_protocol::{
 use ringway_workflows::replace_queues;
 
 use crate::clock::Now;
-use crate::containers::ids::{FIRST_NUMBER, NS_PER_NUMBER, id_of, number};
+use crate::containers::ids::{FIRST_NUMBER, LOWER_BITS, NS_PER_NUMBER, id_of, number};
 use crate::log::changes::{Change, List};
 
 const NOT_STATE: Rejection =
@@ -223,10 +223,11 @@ impl Repartition {
     /// Ends the first pass, unless it has ended. Returns the first number and the latest time.
     fn begin(&mut self) -> (u64, Now) {
         *self.begin.get_or_insert_with(|| {
-            // A deleted queue may have had any number that its partition's clock has reached.
+            // A deleted queue may have had any number up to a round beyond its partition's clock.
             let reached = self.sources.iter().filter_map(|source| {
                 let (number, ns) = source.began?;
-                Some(number.saturating_add(source.now.ns.saturating_sub(ns) / NS_PER_NUMBER + 1))
+                let passed = source.now.ns.saturating_sub(ns) / NS_PER_NUMBER;
+                Some(number.saturating_add(passed + (1 << LOWER_BITS) + 1))
             });
             let latest = self.sources.iter().map(|source| source.now).max_by_key(|now| now.ns);
             (reached.fold(self.unused_number, u64::max), latest.unwrap_or_default())

@@ -1,9 +1,12 @@
 //! The queues of a partition by name and by id.
 //!
 //! The id of a queue contains a number like those in `ids`, so it names one queue forever, also
-//! across restarts of the server. The lower 24 bits of the number are the queue's slot. The next
-//! queue in the same slot gets a number that is 2^24 higher. A slot is used again only when the
-//! clock has reached that number, so that a later run of the server does not assign it again.
+//! across restarts of the server. The lower 24 bits of the number are the queue's slot, and the
+//! others count the *rounds* of the clock, each of 2^24 numbers or 1.7 s. A slot has at most one new
+//! queue in a round.
+//!
+//! A catalog that was restored may lack queues, because they were deleted, or created after its
+//! backup. So it gives out no ids of the round in which it begins, but those of the next one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -75,6 +78,8 @@ pub(crate) struct Catalog {
     seed: u64,
     /// The number of the first queue, and the time in nanoseconds that corresponds to this number.
     first: (u64, u64),
+    /// The lowest round for a new id. It is above 0 if the catalog continues another one.
+    round_min: u64,
     /// The slots, ordered by the number that the first queue of each slot gets.
     slots: Vec<Slot>,
     /// The indices in `slots` that have no queue, in the order in which they became free.
@@ -104,6 +109,7 @@ impl Catalog {
             queues_max,
             seed,
             first,
+            round_min: 0,
             slots,
             free,
             names,
@@ -137,6 +143,7 @@ impl Catalog {
         if self.slots.is_empty() {
             self.first = first;
         }
+        self.round_min = self.round_min.max(1);
         self.add_slots(slots as usize);
     }
 
@@ -151,43 +158,50 @@ impl Catalog {
         }
     }
 
-    /// Rebuilds the list of free slots after queues were created with ids of another catalog. An
-    /// earlier queue in a free slot may have had any number up to the current time, so the slot's
-    /// number is advanced accordingly.
+    /// Rebuilds the list of free slots after queues were created with ids of another catalog.
     pub fn find_free(&mut self, now_ns: u64) {
+        let is_restored = self.round_min > 0;
         if self.slots.is_empty() {
             // The catalog may have begun before the clock of the stored queues was known.
-            self.first.1 = self.first.1.min(now_ns);
+            self.first.1 = if is_restored { self.first.1.min(now_ns) } else { now_ns };
         }
-        let reached = self.reached(now_ns);
+        if is_restored {
+            self.round_min = self.round(now_ns) + 1;
+        }
         self.free.clear();
-        for (place, slot) in self.slots.iter_mut().enumerate() {
-            if slot.queue.is_none() {
-                let rounds = reached.saturating_sub(slot.number) / u64::from(SLOTS);
-                slot.number += rounds * u64::from(SLOTS);
+        for place in 0..self.slots.len() {
+            if self.slots[place].queue.is_none() {
+                // The other catalog may have been ahead of the clock too.
+                let highest = self.number_in(self.round_min, place);
+                self.slots[place].number = self.slots[place].number.max(highest);
                 self.free.push_back(place as u32);
             }
         }
     }
 
-    /// Returns the highest number that a queue can have at this time.
-    fn reached(&self, now_ns: u64) -> u64 {
-        self.first.0 + now_ns.saturating_sub(self.first.1) / NS_PER_NUMBER
+    fn round(&self, now_ns: u64) -> u64 {
+        now_ns.saturating_sub(self.first.1) / NS_PER_NUMBER / u64::from(SLOTS)
     }
 
-    /// Returns the index in `slots` for a new queue. Adds a slot if none can be used again yet.
+    fn number_in(&self, round: u64, place: usize) -> u64 {
+        self.first.0 + round * u64::from(SLOTS) + place as u64
+    }
+
+    /// Returns the index in `slots` for a new queue, and gives that slot the queue's number. Adds a
+    /// slot if none can be used again yet.
     fn place_for_new(&mut self, now_ns: u64) -> usize {
-        let reached = self.reached(now_ns);
-        if let Some(place) = self.free.front().map(|place| *place as usize)
-            && self.slots[place].number + u64::from(SLOTS) <= reached
-        {
-            self.free.pop_front();
-            self.slots[place].number += u64::from(SLOTS);
-            return place;
-        }
-        let place = self.slots.len();
+        let round = self.round(now_ns).max(self.round_min);
+        let rested = self.free.front().map(|place| *place as usize);
+        let place = match rested.filter(|it| self.slots[*it].number < self.number_in(round, *it)) {
+            Some(place) => {
+                self.free.pop_front();
+                place
+            }
+            None => self.slots.len(),
+        };
         assert!(place < SLOTS as usize, "a shard makes fewer than ten million queues a second");
-        self.slots.push(Slot { number: self.first.0 + place as u64, queue: None });
+        self.add_slots(place + 1);
+        self.slots[place].number = self.number_in(round, place);
         place
     }
 

@@ -1,5 +1,11 @@
 //! Ids that were created before a restart of the server are not valid after it.
 
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::Index;
 use ringway_protocol::request::Subscribe;
 use ringway_protocol::{
     BlobId, Code, GroupId, LeaseId, QueueId, QueueOptions, Records, SubscriptionId,
@@ -8,6 +14,7 @@ use ringway_queue::Store;
 use ringway_queue::origin::Origin;
 
 use crate::blobs::stage::{chunk, declare, store, take, upload};
+use crate::leases::stage::Stage;
 use crate::support::{at, put, record_of, settle};
 
 const SECOND: u64 = 1_000_000_000;
@@ -71,7 +78,7 @@ fn ids_from_before_a_restart_are_not_valid() {
 #[test]
 fn ids_do_not_run_ahead_of_the_clock_if_a_queue_is_created_repeatedly() {
     let mut store = started_after(0);
-    let mut ids = std::collections::BTreeSet::new();
+    let mut ids = BTreeSet::new();
     for round in 0..20_000_u64 {
         let ns = round * 1_000_000;
         store.tell_time(at(ns));
@@ -83,8 +90,49 @@ fn ids_do_not_run_ahead_of_the_clock_if_a_queue_is_created_repeatedly() {
         store.delete(queue).expect("it is there");
         assert_eq!(store.name(queue).map_err(|why| why.code), Err(Code::NoSuchQueue));
     }
-    let slots: std::collections::BTreeSet<_> = ids.iter().map(|queue| queue.slot()).collect();
+    let slots: BTreeSet<_> = ids.iter().map(|queue| queue.slot()).collect();
     assert!(slots.len() < 2_000, "{} slots for one queue at a time", slots.len());
+}
+
+/// Continues with these changes. Returns their checkpoint, which has no trace of deleted queues.
+fn restore(stage: &mut Stage, changes: &[u8]) -> Vec<u8> {
+    let (mut follower, mut state) = (Stage::durable().store, Vec::new());
+    follower.apply(changes).expect("valid changes");
+    follower.write_state(&mut |part| state.write_all(part)).expect("written");
+    stage.store = Stage::durable().store;
+    stage.store.apply(&state).expect("a valid state");
+    stage.store.tell_time(stage.now);
+    stage.store.lead();
+    stage.store.record_changes();
+    state
+}
+
+proptest! {
+    #[test]
+    fn neither_a_restart_nor_a_backup_repeats_the_id_of_a_queue(
+        steps in vec((0..500_u64, 0..4_u8, 0..8_u8, any::<Index>()), 100),
+    ) {
+        let (mut stage, mut log) = (Stage::durable(), Vec::new());
+        let (mut ids, mut backups) = (BTreeSet::new(), Vec::new());
+        stage.store.record_changes();
+        for (ms, name, event, backup) in steps {
+            stage.advance(ms);
+            let name = format!("q{name}");
+            match stage.store.open(&name) {
+                Ok(queue) => _ = stage.store.delete(queue).expect("it is there"),
+                Err(_) => prop_assert!(ids.insert(stage.declare(&name, QueueOptions::default()))),
+            }
+            stage.advance(0);
+            stage.store.append_changes(&mut log);
+            backups.push(log.clone());
+            if event == 0 {
+                stage.advance(1_700); // only the clock tells two starts from one backup apart
+                log = restore(&mut stage, backup.get::<Vec<u8>>(&backups));
+            } else if event < 3 {
+                log = restore(&mut stage, &log);
+            }
+        }
+    }
 }
 
 #[test]
