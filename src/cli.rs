@@ -15,7 +15,7 @@ use crate::{
 /// What follows the list of commands in `--help`.
 const AFTER_HELP: &str = "\
 Exit codes: 0 done; 1 the operation failed or a check found something; 2 wrong usage; \
-3 the runs of a comparison are too noisy; 78 this host cannot run it.
+3 `status` has warnings, or the runs of a comparison are too noisy; 78 this host cannot run it.
 
 Start here:
   ringway serve                        serve queues on 127.0.0.1:7311

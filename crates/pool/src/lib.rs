@@ -311,7 +311,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
     // The leases of the remaining ones have ended, perhaps long ago, so other pools have the jobs.
     if let count @ 1.. = pool.settler.unconfirmed() - unsent {
         let jobs = several(count as u64, "job");
-        log::warn!("the server has not confirmed the outcome of {jobs}, which may run again");
+        log::warn!("the outcome of {jobs} came after the end of the lease, and does not count");
     }
     let refusal = pool.refusal.take();
     drop((sources, pool));

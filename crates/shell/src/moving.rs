@@ -41,7 +41,7 @@ const RENAME_EXAMPLES: &str = "\
 Examples:
   ringway queue rename jobs tasks
 
-Its dead letters become those of the new name. A name that belongs to another shard needs the \
+Its dead letters become those of the new name. A name in another partition needs the \
 queue to be declared there: its options, bindings and messages go along. Where something could \
 not go along (groups other than default, messages that are leased, delayed, scheduled or kept, a \
 window of deduplication, a spread queue) nothing is done.";
@@ -340,7 +340,7 @@ pub fn rename(session: &mut Session, arguments: &RenameArguments) -> Outcome {
     });
     let sentence = match renamed.moved {
         0 => format!("{name} is {to} now"),
-        moved => format!("{name} is {to} now, on another shard; {} moved", counted(moved)),
+        moved => format!("{name} is {to} now, in another partition; {} moved", counted(moved)),
     };
     session.answer(&document, &sentence)?;
     if renamed.left > 0 {

@@ -87,7 +87,7 @@ impl<L: Link> Hub<L> {
     async fn check_carried(&self, queue: QueueId, old: &Described) -> Result<(), Error> {
         let name = &old.name;
         let stays = |why: &str| {
-            let sentence = format!("{name} cannot get a name of another shard: {why}");
+            let sentence = format!("{name} cannot get a name of another partition: {why}");
             Err(refused(Code::OtherShard, sentence))
         };
         if old.parts > 1 || old.options.parts() > 1 {
