@@ -1,10 +1,12 @@
 package ringway
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"iter"
 	"math/rand/v2"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -92,8 +94,15 @@ func (q *Queue) DeleteJob(ctx context.Context, id string) (*JobInfo, error) {
 func (q *Queue) WaitJob(ctx context.Context, id string) (*JobInfo, error) {
 	// The first request does not sleep, so that a later one can say that the job was found.
 	wait := object{"id": id, "wait_ms": 0, "token": rand.Uint64()}
+	var home uint64
 	for {
 		job, err := q.jobRequest(ctx, request{class: classSleep}, "wait", wait)
+		// A server that has lost its queues chooses the same ids again.
+		if found := q.found.Load(); err == nil && found != nil && strings.HasPrefix(id, "@") {
+			if home = cmp.Or(home, found.dataset); home != found.dataset {
+				return nil, refusal(ErrNoSuchJob, "the job %s was lost in a restart", id)
+			}
+		}
 		if err != nil || job.State.Finished() {
 			return job, err
 		}

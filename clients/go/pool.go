@@ -65,7 +65,7 @@ type pool struct {
 	complained map[string]time.Time
 }
 
-// identity names a message for ever.
+// identity names a message.
 type identity struct{ queue, sequence uint64 }
 
 func newPool(ctx context.Context, q *Queue, workers int, handler Handler, s workSettings) *pool {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -29,6 +30,8 @@ const (
 type run struct {
 	pool *pool
 	id   identity
+	// checksum tells it from another job that gets its identity after a start from a backup.
+	checksum uint64
 	// key is the key, or else the session.
 	key string
 	// attemptsMax is the limit of the pool, or 0 if the job has its own.
@@ -88,14 +91,22 @@ func (r *run) currentLease() *lease {
 	return r.lease
 }
 
+var checksumSeed = maphash.MakeSeed()
+
 func (p *pool) newRun(f *feed, d *Delivery, index int) *run {
 	m := &d.Messages[index]
 	r := &run{pool: p, id: identity{d.queueID, m.Sequence}, worker: -1}
+	r.checksum = maphash.Bytes(checksumSeed, m.Payload)
 	r.first = lease{delivery: d, index: index, feed: f, renewed: d.pushed}
 	r.lease, r.job = &r.first, Job{Record: *m, run: r}
 	r.attemptsMax, r.timeout = p.settings.attemptsMax, p.settings.timeout
 	r.mayBeLast = r.attemptsMax == 1 || p.queue.found.Load().DeliveriesMax == 1
 	if m.more != nil {
+		for tag, value := range wire.Attributes(m.more.attributes) {
+			if tag == wire.TagHeader || tag == wire.TagKey || tag == wire.TagBlob {
+				r.checksum = 3*r.checksum + maphash.Bytes(checksumSeed, value)
+			}
+		}
 		if r.key = m.Key(); r.key == "" {
 			r.key = m.Session()
 		}
@@ -117,7 +128,11 @@ func (p *pool) acceptLocked(arrived *run) {
 	if r := p.runs[arrived.id]; r != nil {
 		r.lease.stopRenewals()
 		signal(p.changed)
-		if r.stage == stageRunning || r.stage > stageRunning && r.outcome.isFinal() {
+		if r.checksum != arrived.checksum {
+			if r.stage == stageKept {
+				p.unkeepLocked(slices.Index(p.kept, r))
+			}
+		} else if r.stage == stageRunning || r.stage > stageRunning && r.outcome.isFinal() {
 			if r.lease = arrived.lease; r.stage == stageKept {
 				p.unkeepLocked(slices.Index(p.kept, r))
 				r.stage = stageSettling

@@ -216,6 +216,7 @@ func (r *run) keepLocked() {
 	r.lease.stopRenewals()
 	// A new run does not keep the delivery and the payload in memory.
 	kept := &run{pool: p, id: r.id, attemptsMax: r.attemptsMax, hasCaller: r.hasCaller}
+	kept.checksum = r.checksum
 	kept.stage, kept.since, kept.outcome = stageKept, time.Now(), r.outcome
 	r.lease, kept.lease, p.runs[r.id] = &lease{}, &kept.first, kept
 	p.kept, p.keptBytes = append(p.kept, kept), p.keptBytes+len(r.outcome.text)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"ringway"
+	"ringway/internal/wire"
 )
 
 func logTo(log *lockedText) ringway.Option {
@@ -226,6 +227,28 @@ func TestQueuesAreRestoredOnAServerThatWasStartedEarlier(t *testing.T) {
 	first.Stop(syscall.SIGKILL)
 	put(ctx, t, q, "")
 	equal(t, stats(ctx, t, connect(t, standby.Address).Queue("jobs")).Puts, 1)
+}
+
+func TestAWaitDoesNotTakeANewJobForOneThatARestartHasLost(t *testing.T) {
+	ctx := begin(t)
+	var backend atomic.Value
+	var network network
+	standby, first := serve(t), serve(t)
+	backend.Store(first.Address)
+	proxy := startProxy(t, first.Host, func() string { return backend.Load().(string) })
+	q := must(connect(t, proxy, network.option()).Declare(ctx, "jobs", tracked))(t)
+	other := must(connect(t, standby.Address).Declare(ctx, "jobs", tracked))(t)
+	put(ctx, t, q, "lost")
+	put(ctx, t, other, "new")
+	must(other.CancelJob(ctx, "@0"))(t)
+	before := network.requests(wire.Control)
+	waited := inBackground(func() error { return errorOf(q.WaitJob(ctx, "@0")) })
+	until(ctx, t, "the wait has found its job, and asks again", func() bool {
+		return network.requests(wire.Control) >= before+2
+	})
+	backend.Store(standby.Address)
+	first.Stop(syscall.SIGKILL)
+	is(t, receive(ctx, t, waited), ringway.ErrNoSuchJob)
 }
 
 func TestADeletedQueueStaysDeletedAfterARestartWithItsData(t *testing.T) {

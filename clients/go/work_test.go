@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -269,6 +271,31 @@ func TestAResultThatIsRefusedWaitsAndDelaysNoOtherJob(t *testing.T) {
 }
 
 // A job keeps its lease only if its pool is back within 5 s. A busy host may need several tries.
+func TestAJobAfterAStartFromABackupDoesNotGetTheOutcomeOfALostOne(t *testing.T) {
+	for _, workers := range []int{1, 2} {
+		t.Run(fmt.Sprint(workers, " workers"), func(t *testing.T) {
+			ctx, folder := begin(t), t.TempDir()
+			data, backup := filepath.Join(folder, "data"), filepath.Join(folder, "backup")
+			server, g := serve(t, "--data", data, "--partitions", "4"), newGate()
+			q := must(connect(t, server.Address).Declare(ctx, "jobs"))(t)
+			command(t, folder, "data", "backup", data, backup)
+			work(ctx, t, q, workers, g.handle)
+			put(ctx, t, q, "wait")
+			receive(ctx, t, g.begun)
+			server.Stop(syscall.SIGKILL)
+			check(t, errors.Join(os.RemoveAll(data), os.Rename(backup, data), server.Start()))
+			// A free worker gets the new job while the lost one runs. Otherwise an outcome is kept.
+			put(ctx, t, connect(t, server.Address).Queue("jobs"), "new")
+			if workers == 1 {
+				g.open <- struct{}{}
+			}
+			equal(t, string(receive(ctx, t, g.begun).Payload), "new")
+			close(g.open)
+			until(ctx, t, "it is done", func() bool { return stats(ctx, t, q).Messages == 0 })
+		})
+	}
+}
+
 func TestARunningJobDoesNotNoticeARestart(t *testing.T) {
 	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
 		t.Run(signal.String(), func(t *testing.T) {

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
+import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -553,3 +556,55 @@ def test_a_client_that_only_publishes_restores_its_bindings(
         assert "opened gets no published messages" in caplog.text
         other.declare("opened")
         assert client.publish("news.eu", "x").stored == 2
+
+
+def test_a_handle_does_not_take_a_new_job_for_one_that_a_restart_has_lost(server: Server) -> None:
+    with ringway.connect(server.address) as client:
+        queue = client.declare("jobs", track=60)
+        lost = queue.job(f"@{queue.put(b'lost').sequence}")
+        assert lost.state() == "waiting"
+        server.restart()
+        queue.stat()
+        new = queue.job(f"@{queue.put(b'new').sequence}")
+        assert new.id == lost.id
+        for call in lost.wait, lost.cancel, lost.details:
+            expect(ringway.NoSuchJob, call)
+        assert new.state() == "waiting"
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_a_job_after_a_start_from_a_backup_does_not_get_the_outcome_of_a_lost_one(
+    tmp_path: Path, workers: int
+) -> None:
+    """A free worker gets the new job while the lost one runs. Otherwise an outcome is kept."""
+    data, backup = tmp_path / "data", tmp_path / "backup"
+    begun, gate, stop = threading.Event(), threading.Event(), threading.Event()
+
+    def handle(job: ringway.Job) -> bytes:
+        begun.set()
+        assert job.payload == b"new" or gate.wait(60)
+        return job.payload
+
+    with (
+        Server(tmp_path, f"--data={data}") as server,
+        ringway.connect(server.address) as client,
+        ThreadPoolExecutor() as threads,
+    ):
+        queue = client.declare("jobs", track=60)
+        subprocess.check_call([server.program, "data", "backup", data, backup])
+        threads.submit(queue.work, handle, concurrency=workers, stop=stop)
+        try:
+            queue.put(b"lost")
+            assert begun.wait(60)
+            server.stop()
+            shutil.rmtree(data)
+            backup.rename(data)
+            server.start()
+            queue.stat()
+            new = queue.job(f"@{queue.put(b'new').sequence}")
+            if workers == 1:
+                gate.set()
+            assert new.result(60) == b"new"
+        finally:
+            gate.set()
+            stop.set()

@@ -5,6 +5,7 @@ use ringway_client::{Browsed, Options};
 use super::*;
 use crate::cluster::Cluster;
 use crate::command::free_address;
+use crate::one_port::proxy_to;
 
 /// Checks that all state of job control is the same after `fail` has killed the server.
 fn continues_after(client: &Client, fail: impl FnOnce()) {
@@ -74,6 +75,29 @@ fn job_control_continues_after_a_kill_with_other_shards() {
         drop(first);
         second = Some(serve_at(&address, &[&data, "--shards=3"]));
     });
+}
+
+#[test]
+fn a_wait_does_not_take_a_new_job_for_one_that_a_restart_has_lost() {
+    let [first, second] = [(); 2].map(|()| serve_at(&free_address(), &["--shards=1"]));
+    let [_, new] = [&first, &second].map(|server| {
+        let jobs = tracked(server, "");
+        jobs.put(&["any"]).expect("put");
+        jobs
+    });
+    new.cancel_job("@0").expect("cancelled");
+    let client = Client::connect(&proxy_to(&first.address, &second.address), &Options::default());
+    let (jobs, observer) = (client.expect("it greets").queue("jobs"), first.client());
+    jobs.declare(None).expect("found");
+    let requests = || observer.stat_plane().expect("figures").sum("requests");
+    let mut expected = requests();
+    let waiter = std::thread::spawn(move || jobs.wait_for_job("@0", PATIENCE));
+    wait("the wait has found its job, and asks again", || {
+        expected += 1;
+        requests() >= expected + 2
+    });
+    drop(first);
+    assert_eq!(waiter.join().expect("it ends").unwrap_err().code(), Some(Code::NoSuchJob));
 }
 
 #[test]

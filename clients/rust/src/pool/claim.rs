@@ -44,7 +44,7 @@ pub struct Identity {
     queue: QueueId,
     partition: usize,
     pub sequence: u64,
-    /// A queue that is only in memory uses its sequences again after a restart.
+    /// A server that has started from a backup uses sequences again.
     checksum: u64,
 }
 

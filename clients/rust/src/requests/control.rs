@@ -92,7 +92,7 @@ client_methods! {
     /// has finished before is found only if it is tracked. [`Error::NoAnswer`] after the timeout.
     fn wait_for_job(&self, queue: QueueId, id: &str, timeout: Duration) -> Result<Job, Error> {
         let mut waiting = Waiting::new(timeout, &self.options);
-        let (token, mut found) = (Some(crate::random::number()), false);
+        let (token, mut found, mut home) = (Some(crate::random::number()), false, None);
         loop {
             let ask = match waiting.next_request() {
                 Some(wait_ms) => {
@@ -101,7 +101,14 @@ client_methods! {
                 }
                 None => Ask::Show(id.into()),
             };
-            match self.control_within::<Job>(waiting.reply_deadline(), queue, &ask).await {
+            let shown = self.control_within::<Job>(waiting.reply_deadline(), queue, &ask).await;
+            // A server that has lost its queues chooses the same ids again.
+            let dataset = self.state.hosts.known().dataset;
+            if shown.is_ok() && id.starts_with('@') && *home.get_or_insert(dataset) != dataset {
+                let sentence = format!("the job {id} was lost in a restart of the server");
+                return Err(Error::Refused { code: Code::NoSuchJob, sentence });
+            }
+            match shown {
                 Ok(job) if job.state.is_finished() => return Ok(job),
                 shown => {
                     found |= shown.is_ok();

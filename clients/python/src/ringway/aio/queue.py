@@ -194,7 +194,7 @@ class Queue(Source, Scheduled):
 
     def job(self, id: Label) -> JobHandle[bytes]:
         """The job with this id. The server is not asked."""
-        return JobHandle(self, id, bytes)
+        return JobHandle(self, id, bytes, lambda: self._dataset)
 
     async def jobs(
         self, *, state: JobState | None = None, tenant: Label | None = None, limit: int = 100

@@ -47,7 +47,13 @@ class JobHandle(Generic[T_co]):
     finished jobs only for the time of its control ``track``.
     """
 
-    def __init__(self, queue: Home, id: Label, decode: Callable[[bytes], T_co]) -> None:
+    def __init__(
+        self,
+        queue: Home,
+        id: Label,
+        decode: Callable[[bytes], T_co],
+        dataset: Callable[[], int | None] | None = None,
+    ) -> None:
         self.id = arguments.label(id, "id")
         self.duplicate = False
         """Whether the put of a task stored nothing, because this job was there."""
@@ -56,6 +62,9 @@ class JobHandle(Generic[T_co]):
         """If these are set, a job of another task or tenant with this id is not taken for it."""
         self._queue = queue
         self._decode = decode
+        self._dataset = dataset if self.id.startswith("@") else None
+        """Changes when the server has lost its queues. It then chooses the same ids again."""
+        self._found_in: int | None = None
 
     def __repr__(self) -> str:
         return f"<Job {self.id!r} of {self._queue.name}>"
@@ -142,11 +151,15 @@ class JobHandle(Generic[T_co]):
         self._ask("delete")
 
     def _ask(self, name: str, timeout: Timeout = None) -> JobDetails:
-        if name != "show" and (self.task or self.tenant):
+        if name != "show" and (self.task or self.tenant or self._found_in):
             self._ask("show", timeout)
         return self._check(read_job(self._queue.control(name, self.id, timeout)))
 
     def _check(self, job: JobDetails) -> JobDetails:
+        if self._dataset:
+            self._found_in = self._found_in or self._dataset()
+            if self._found_in != self._dataset():
+                raise NoSuchJob(f"{self!r} was lost in a restart of the server")
         for what, own, found in ("task", self.task, job.task), ("tenant", self.tenant, job.tenant):
             if own and found and own != found:
                 raise NoSuchJob(f"the id of {self!r} now belongs to the {what} {found!r}")

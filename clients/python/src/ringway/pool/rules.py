@@ -258,27 +258,26 @@ class Pool:
             claim.may_be_lost = now - self._alive > limits.FROZEN_SECONDS
             if self.channel.is_closed:
                 self.channel.engine.start(claim.give_back(), REQUEST_SECONDS, Callback())
-            elif not self._continues(claim, delivered.sequence):
-                run = Run(claim, delivered)
+            elif not self._continues(run := Run(claim, delivered)):
                 self._runs[run.identity] = run
                 self._active.add(run)
                 self._arrived.append(run)
         self._changed(False)
 
-    def _continues(self, claim: Claim, sequence: int) -> bool:
+    def _continues(self, new: Run) -> bool:
         """Gives a new delivery to the earlier run of its job, unless it is the retry of that."""
-        if (run := self._runs.get((claim.queue, sequence))) is None:
+        if (run := self._runs.get(new.identity)) is None or run.checksum != new.checksum:
             return False
         self._changed(True)
         if run.stage is Stage.WAITING or not (run.stage is Stage.RUNNING or run.outcome.is_final):
             return False
-        run.claim = claim
+        run.claim = new.claim
         return True
 
     def _admit(self, run: Run) -> None:
         if self._runs.get(run.identity) is not run:  # it was delivered again meanwhile
             return self._forget(run)
-        if outcome := self._settler.take_kept(run.identity):
+        if outcome := self._settler.take_kept((run.identity, run.checksum)):
             return self._conclude(run, outcome)
         run.is_unwanted = self._settler.take_unwanted(run.identity)
         if self._apps:

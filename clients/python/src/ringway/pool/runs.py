@@ -22,7 +22,7 @@ from ringway.pool.settings import REQUEST_SECONDS, Settings
 CANCELLED = "it was cancelled"
 DRAINED = "it has not ended within the drain time"
 Identity = tuple[int, int]
-"""The id of a queue and a sequence, which name a message for ever."""
+"""The id of a queue and a sequence."""
 
 
 class Stage(Enum):
@@ -87,7 +87,9 @@ class Run:
         self.claim = claim
         self.stage = Stage.WAITING
         self.deliveries = delivered.deliveries
-        self.record = delivered.record
+        self.record = record = delivered.record
+        self.checksum = hash((record.payload, record.key, record.blob, *record.headers))
+        """A server that has started from a backup gives an identity to another job."""
         self._headers = dict(self.record.headers)
         self.key = self.record.key or self._headers.get(SESSION)
         self.has_caller = REPLY_TO in self._headers

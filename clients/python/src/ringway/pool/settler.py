@@ -25,6 +25,8 @@ from ringway.pool.settings import KEPT_BYTES_MAX, KEPT_MAX, KEPT_SECONDS, PAUSE_
 
 Sent = list[tuple[Run, Claim]]
 """The runs of one request, with the claims that they had when it was sent."""
+JobKey = tuple[Identity, int]
+"""The identity of a job and its checksum."""
 
 
 class Settler:
@@ -36,7 +38,7 @@ class Settler:
     ) -> None:
         self._channel, self._forget, self._changed = channel, forget, changed
         self._unsent: list[Run] = []
-        self._kept: dict[Identity, tuple[Outcome, float]] = {}
+        self._kept: dict[JobKey, tuple[Outcome, float]] = {}
         """Oldest first, with the time at which each is dropped."""
         self._kept_bytes = 0
         self._unwanted: set[Identity] = set()
@@ -62,9 +64,9 @@ class Settler:
         for (queue, lease), sent in acks.items():
             self._send(requests.ack(queue, lease, [claim.index for _, claim in sent]), sent)
 
-    def take_kept(self, identity: Identity) -> Outcome | None:
+    def take_kept(self, job: JobKey) -> Outcome | None:
         """Removes the outcome that waits for the next delivery of a job."""
-        if (kept := self._kept.pop(identity, None)) is None:
+        if (kept := self._kept.pop(job, None)) is None:
             return None
         self._kept_bytes -= len(kept[0].text) + len(kept[0].traceback)
         return kept[0]
@@ -78,11 +80,11 @@ class Settler:
     def trim(self) -> None:
         """Drops the oldest outcomes. A request whose reply was lost may have settled their jobs."""
         while self._kept:
-            identity, (_, end) = next(iter(self._kept.items()))
+            job, (_, end) = next(iter(self._kept.items()))
             has_room = len(self._kept) <= KEPT_MAX and self._kept_bytes <= KEPT_BYTES_MAX
             if has_room and monotonic() < end:
                 break
-            self.take_kept(identity)
+            self.take_kept(job)
 
     async def _refuse(self, run: Run, claim: Claim) -> None:
         """Passes a job on to the other pools. It fails if there are none, or the server is old."""
@@ -141,7 +143,7 @@ class Settler:
                 self._channel.later(PAUSE_SECONDS, self.offer, run)
 
     def _keep(self, run: Run) -> None:
-        self.take_kept(run.identity)
-        self._kept[run.identity] = run.outcome, monotonic() + KEPT_SECONDS
+        self.take_kept(job := (run.identity, run.checksum))
+        self._kept[job] = run.outcome, monotonic() + KEPT_SECONDS
         self._kept_bytes += len(run.outcome.text) + len(run.outcome.traceback)
         self.trim()
