@@ -373,6 +373,48 @@ def test_the_successor_of_a_deleted_queue_keeps_its_own_setup(
             assert (successor.describe().options.ttl, other.bindings()) == (0, [])
 
 
+@pytest.mark.parametrize("call", ["put", "stat"])
+@pytest.mark.parametrize("reconnects", [False, True])
+def test_a_restart_does_not_restore_a_queue_whose_deletion_was_seen(
+    server: Server, call: str, reconnects: bool
+) -> None:
+    with ringway.connect(server.address, idle=0.2 if reconnects else 600) as client:
+        jobs = client.declare("jobs")
+        twin = client.open("jobs")
+        jobs.bind("orders")
+        jobs.group("audit")
+        jobs.pause("takes")
+        with ringway.connect(server.address) as other:
+            other.open("jobs").delete()
+        if reconnects:
+            disconnected(client)
+        expect(ringway.NoSuchQueue, getattr(twin, call))
+        server.restart()
+        with ringway.connect(server.address) as other:
+            fresh = other.declare("jobs")
+            jobs.put("new")
+            assert client.publish("orders", "news").matched == 0
+            assert [it.payload for it in fresh.take(9)] == [b"new"]
+            assert [group.name for group in fresh.groups()] == ["default"]
+
+
+def test_tasks_keep_results_in_the_successor_of_a_deleted_queue(tmp_path: Path) -> None:
+    with Server(tmp_path, f"--data={tmp_path / 'data'}") as server:
+        app = ringway.Tasks("jobs", address=server.address)
+        task = app.task(name="nothing")(lambda: None)
+        task.put()
+        server.restart()
+        with ringway.connect(server.address) as other:
+            for _ in range(2):
+                task.put()
+                other.open("jobs").delete()
+                successor = other.declare("jobs")  # as a pool does
+                job = task.put()
+                [message] = successor.take(9)
+                message.ack()
+                assert job.state() == "done"
+
+
 def test_one_object_declares_and_another_binds_renames_or_deletes(server: Server) -> None:
     with ringway.connect(server.address) as client:
         _, renamed, deleted = (client.declare(name) for name in ("bound", "old", "deleted"))

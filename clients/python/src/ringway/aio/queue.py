@@ -507,11 +507,20 @@ class Queue(Source, Scheduled):
             return await self._carrier.call(make(place.id), deadline)
         except NoSuchQueue:
             if place.losses == self._carrier.engine.losses:
+                await self._forget_if_deleted(place, deadline)
                 raise
         place = await self._find_again(place, deadline)
         if found_again:
             await found_again(deadline)
         return await self._carrier.call(make(place.id), deadline)
+
+    async def confirm_parts(self, timeout: Timeout = None) -> tuple[int, int]:
+        """From now on, earlier connections do not explain a refusal of the queue's id."""
+        losses = self._carrier.engine.losses
+        number, parts = await super().confirm_parts(timeout)
+        if (place := self._place) and place.id == number and place.losses < losses:
+            self._place = replace(place, losses=losses)
+        return number, parts
 
     async def find(self, timeout: Timeout = None) -> _Place:
         """Declares or opens the queue once, and restores its groups and bindings."""
@@ -627,6 +636,7 @@ class Queue(Source, Scheduled):
                 placed = await carrier.put(request, deadline)
         except NoSuchQueue:
             if place.losses == carrier.engine.losses:
+                await self._forget_if_deleted(place, deadline)
                 raise
         else:
             if self._spreading.count_put():
@@ -675,6 +685,7 @@ class Queue(Source, Scheduled):
         try:
             number = await self._carrier.call(request, deadline)
         except NoSuchQueue:
+            await self._forget_if_deleted(place, deadline)
             self._setup = Setup()
             raise
         if number != setup.queue:
@@ -686,6 +697,20 @@ class Queue(Source, Scheduled):
             self._share_setup(number)
         self._place = place = _Place(number, losses)
         return place
+
+    async def _forget_if_deleted(self, place: _Place, deadline: Deadline) -> None:
+        """Keeps a later restart from restoring a deleted queue. The refusal of a request may have
+        concerned another queue in it."""
+        setup = self._setup
+        if not (setup.is_declared or setup.parts):
+            return
+        with suppress(RingwayError):
+            try:
+                await self._carrier.call(requests.describe(place.id), deadline)
+            except NoSuchQueue:
+                if not await self._has_lost_queues(place, deadline):
+                    setup.take()
+                    self._client.bound.drop(self)
 
     async def _has_lost_queues(self, place: _Place, deadline: Deadline) -> bool:
         """Whether the queue was found on another server, or before a restart that has lost it."""
