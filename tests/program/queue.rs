@@ -138,11 +138,35 @@ fn a_full_queue_refuses_and_what_was_put_before_is_said() {
     assert!(finished.stderr.contains("full"), "{finished:?}");
     server.queue(&["declare", "ring", "--messages-max", "10", "--when-full", "drop-oldest"]).well();
     let lines: String = (0..30).map(|number| format!("{number}\n")).collect();
-    for line in lines.lines() {
-        server.queue(&["put", "ring", line]).well();
-    }
+    server.queue_with_input(&["put", "ring"], lines.as_bytes()).well();
     let last_ten: String = (20..30).map(|number| format!("{number}\n")).collect();
     assert_eq!(server.queue(&["take", "ring", "--count", "100", "--ack"]).well(), last_ten);
+}
+
+#[test]
+fn more_lines_than_a_queue_holds_are_put_in_parts() {
+    let server = Server::start(&["--shards", "1"]);
+    let lines: String = (0..3000).map(|number| format!("{number}\n")).collect();
+    for (name, limit) in [("few", "--messages-max=100"), ("light", "--bytes-max=2KiB")] {
+        server.queue(&["declare", name, limit, "--dedup", "1m"]).well();
+        let numbered = server.queue_with_input(&["put", name, "--producer", "7"], lines.as_bytes());
+        assert!(numbered.one_line(1).contains("the queue is too small"));
+        let refused = server.queue_with_input(&["put", name], lines.as_bytes());
+        let stored = server.queue(&["take", name, "--count", "3000", "--ack"]).well();
+        assert!(lines.starts_with(&stored) && refused.stderr.contains("full"), "{refused:?}");
+        let put = format!("{} messages had been put", stored.lines().count());
+        assert!(refused.stderr.contains(&put), "{refused:?}");
+
+        server.queue(&["alter", name, "--when-full", "hold"]).well();
+        let mut taken = String::new();
+        std::thread::scope(|scope| {
+            scope.spawn(|| server.queue_with_input(&["put", name], lines.as_bytes()).well());
+            while taken.len() < lines.len() {
+                taken += &server.queue(&["take", name, "--count=99", "--ack", "--wait=20s"]).well();
+            }
+        });
+        assert_eq!(taken, lines);
+    }
 }
 
 #[test]

@@ -80,12 +80,13 @@ impl Batch {
         &self.records
     }
 
-    /// Splits at least two messages into the later and the earlier half.
-    pub(crate) fn halves(&self) -> [Self; 2] {
+    /// Copies of the earlier and the later half, for a queue that is too small for the whole batch.
+    /// Of an odd number of messages, the later half has one more.
+    pub fn halves(&self) -> [Self; 2] {
         let (early, mut at) = (self.count / 2, 0);
         (0..early).for_each(|_| at += record::record_bytes(&self.records[at..]));
         let (first, last) = self.records.split_at(at);
-        [(last, self.count - early), (first, early)]
+        [(first, early), (last, self.count - early)]
             .map(|(records, count)| Self { records: records.to_vec(), count })
     }
 
@@ -129,7 +130,7 @@ mod tests {
     #[test]
     fn halves_make_the_whole() {
         let batch = Batch::of(&["one", "", "three", "four", "five"]).unwrap();
-        let [late, early] = batch.halves();
+        let [early, late] = batch.halves();
         assert_eq!((early.count(), late.count()), (2, 3));
         assert_eq!([early.as_bytes(), late.as_bytes()].concat(), batch.as_bytes());
         assert!(Records::parse(early.as_bytes(), 2).is_ok());

@@ -9,6 +9,7 @@ use ringway_client::{
 };
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::units::count;
+use ringway_protocol::Code;
 use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
 use serde_json::{Value, json};
 
@@ -93,6 +94,8 @@ struct Putting<'a> {
     job: Option<PlacedJob>,
     producer: Option<Producer>,
     batch: Batch,
+    /// The most messages of a batch. It shrinks for a queue that is too small for them.
+    batch_messages_max: u32,
     put: u64,
     level: Level,
     runs: Vec<PutRun>,
@@ -119,6 +122,7 @@ pub fn run(session: &mut Session, arguments: &PutArguments) -> Outcome {
         job: None,
         producer: arguments.producer.map(|producer| producer.0),
         batch: Batch::default(),
+        batch_messages_max: BATCH_MESSAGES_MAX,
         put: 0,
         level: Level::Memory,
         runs: Vec::new(),
@@ -145,7 +149,7 @@ impl Sink for Putting<'_> {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return self.put_long(payload.len() as u64, payload);
         }
-        if self.batch.count() == BATCH_MESSAGES_MAX {
+        if self.batch.count() >= self.batch_messages_max {
             self.flush()?;
         }
         let message = self.arguments.message(payload);
@@ -201,18 +205,39 @@ impl Putting<'_> {
         if self.batch.is_empty() {
             return Ok(());
         }
+        let batch = std::mem::take(&mut self.batch);
+        self.put_batch(&batch)?;
+        self.batch = batch;
+        self.batch.clear();
+        Ok(())
+    }
+
+    /// Puts a batch, in parts if the whole is larger than the queue.
+    fn put_batch(&mut self, batch: &Batch) -> Outcome {
         let client = &mut self.session.client;
         let placed = match &mut self.producer {
             Some(producer) => {
-                let placed = client.put_as(self.queue, *producer, &self.batch);
-                producer.sequence += u64::from(self.batch.count());
+                let placed = client.put_as(self.queue, *producer, batch);
+                producer.sequence += u64::from(batch.count());
                 placed
             }
-            None => client.put_batch(self.queue, &self.batch),
+            None => client.put_batch(self.queue, batch),
         };
-        self.note(&placed.map_err(failure)?);
-        self.batch.clear();
-        Ok(())
+        match placed {
+            Err(error) if error.code() == Some(Code::TooLarge) && batch.count() > 1 => {
+                if self.producer.is_some() {
+                    // A repeat must have the same batches, also after a change of the limits.
+                    let count = counted(batch.count().into());
+                    return Err(Failure::failed(
+                        format!("--producer puts {count} together, and the queue is too small"),
+                        "raise its --messages-max or --bytes-max, or put without --producer",
+                    ));
+                }
+                self.batch_messages_max = batch.count() / 2;
+                batch.halves().iter().try_for_each(|half| self.put_batch(half))
+            }
+            placed => placed.map(|placed| self.note(&placed)).map_err(failure),
+        }
     }
 
     fn document(&self, name: &str) -> Value {

@@ -170,10 +170,12 @@ impl<L: Link> Batcher<L> {
 
     /// Puts a batch that is too large for its queue as several smaller ones.
     async fn put_in_parts(&self, batch: &Batch) -> Result<(), Error> {
-        let mut left = Vec::from(batch.halves());
+        let mut left = Vec::from_iter(batch.halves().into_iter().rev());
         while let Some(batch) = left.pop() {
             match self.hub.put_batch(self.queue, &batch).await {
-                Err(error) if is_too_large(&error, &batch) => left.extend(batch.halves()),
+                Err(error) if is_too_large(&error, &batch) => {
+                    left.extend(batch.halves().into_iter().rev());
+                }
                 placed => placed.map(|_| ())?,
             }
         }
