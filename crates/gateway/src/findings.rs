@@ -92,7 +92,8 @@ fn of_member(member: &ClusterMember, entries: &mut Vec<Entry>) {
         ));
     }
     if !member.reachable {
-        let remedy = "Start it again. Only if it is lost for good, remove it";
+        let remedy = "Start it again, or read its log if it runs. Only if it is lost for good, \
+                      remove it";
         let down = entry(Cause::HostDown, format!("The {host} is down or out of reach."), remedy);
         return entries.push(down.run(&format!("cluster leave {address}")));
     }

@@ -49,7 +49,8 @@ pub struct TakeArguments {
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
 
-    /// Acknowledge the messages after they are printed
+    /// Acknowledge the messages after they are printed, also those that a pipe such as `| head`
+    /// discards
     #[arg(long)]
     ack: bool,
 
