@@ -2,8 +2,9 @@
 //!
 //! The id of a queue contains a number like those in `ids`, so it names one queue forever, also
 //! across restarts of the server. The lower 24 bits of the number are the queue's slot, and the
-//! others count the *rounds* of the clock, each of 2^24 numbers or 1.7 s. A slot has at most one new
-//! queue in a round.
+//! others count the *rounds* of the clock, each of 2^24 numbers or 1.7 s. A slot has at most one
+//! new queue in a round. It gets no number that the clock has not reached, since a later run of the
+//! server may begin with that one.
 //!
 //! A catalog that was restored may lack queues, because they were deleted, or created after its
 //! backup. So it gives out no ids of the round in which it begins, but those of the next one.
@@ -166,7 +167,7 @@ impl Catalog {
             self.first.1 = if is_restored { self.first.1.min(now_ns) } else { now_ns };
         }
         if is_restored {
-            self.round_min = self.round(now_ns) + 1;
+            self.round_min = self.round(now_ns, 0) + 1;
         }
         self.free.clear();
         for place in 0..self.slots.len() {
@@ -179,8 +180,10 @@ impl Catalog {
         }
     }
 
-    fn round(&self, now_ns: u64) -> u64 {
-        now_ns.saturating_sub(self.first.1) / NS_PER_NUMBER / u64::from(SLOTS)
+    /// Returns the last round in which the clock has reached the number of a slot.
+    fn round(&self, now_ns: u64, place: usize) -> u64 {
+        let numbers = now_ns.saturating_sub(self.first.1) / NS_PER_NUMBER;
+        numbers.saturating_sub(place as u64) / u64::from(SLOTS)
     }
 
     fn number_in(&self, round: u64, place: usize) -> u64 {
@@ -190,18 +193,17 @@ impl Catalog {
     /// Returns the index in `slots` for a new queue, and gives that slot the queue's number. Adds a
     /// slot if none can be used again yet.
     fn place_for_new(&mut self, now_ns: u64) -> usize {
-        let round = self.round(now_ns).max(self.round_min);
-        let rested = self.free.front().map(|place| *place as usize);
-        let place = match rested.filter(|it| self.slots[*it].number < self.number_in(round, *it)) {
-            Some(place) => {
-                self.free.pop_front();
-                place
-            }
-            None => self.slots.len(),
-        };
+        let number = |place| self.number_in(self.round(now_ns, place).max(self.round_min), place);
+        let free = self.free.front().map(|place| *place as usize);
+        let rested = free.filter(|place| self.slots[*place].number < number(*place));
+        let place = rested.unwrap_or(self.slots.len());
+        let number = number(place);
+        if rested.is_some() {
+            self.free.pop_front();
+        }
         assert!(place < SLOTS as usize, "a shard makes fewer than ten million queues a second");
         self.add_slots(place + 1);
-        self.slots[place].number = self.number_in(round, place);
+        self.slots[place].number = number;
         place
     }
 
