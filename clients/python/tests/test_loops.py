@@ -10,7 +10,9 @@ import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from multiprocessing.pool import ThreadPool
 from typing import Any
 
 import pytest
@@ -120,6 +122,20 @@ def test_loops_within_an_expression(
         for _ in range(2):
             assert run(loop if is_kept else queue.consume(idle=0.3)) in (JOBS, [])
         assert figures(queue) == (3, 0, 0)
+
+
+@pytest.mark.parametrize("executor", [ThreadPoolExecutor, ThreadPool])
+def test_an_executor_that_acknowledges_too_early_causes_a_warning(
+    address: str, name: str, executor: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    with ringway.connect(address) as client, executor(2) as threads:
+        queue = client.declare(name)
+        queue.put("plain")
+        assert [it.payload for it in queue.consume(idle=0.2)] == [b"plain"]
+        assert "an executor" not in caplog.text
+        queue.put_many(["a", "b"])
+        assert [*threads.map(lambda it: it.payload, queue.consume(idle=0.2))] == [b"a", b"b"]
+        assert caplog.text.count("an executor acknowledges") == 1
 
 
 def test_messages_fetched_by_hand_are_settled_by_hand(address: str, name: str) -> None:

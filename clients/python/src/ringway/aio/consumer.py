@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from contextlib import suppress
 
 from ringway.aio.intake import Intake
@@ -11,6 +12,8 @@ from ringway.core import requests
 from ringway.errors import RingwayError
 
 log = logging.getLogger("ringway")
+_EXECUTORS = ("concurrent.futures.", "multiprocessing.")
+"""Modules that ask for the next message before the work on the last one has ended."""
 
 
 class Consumer:
@@ -28,6 +31,11 @@ class Consumer:
         self._current: Message | None = None
 
     def __aiter__(self) -> Consumer:
+        if str(sys._getframe(1).f_globals.get("__name__")).startswith(_EXECUTORS):
+            log.warning(
+                "an executor acknowledges the messages of consume() before their work, so those "
+                "whose work fails are lost: use queue.work(handler, concurrency=N)"
+            )
         return self if self._is_loop else Consumer(self._intake, is_loop=True)
 
     async def __anext__(self) -> Message:
