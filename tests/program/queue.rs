@@ -7,12 +7,12 @@ mod usage;
 mod watching;
 mod work;
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::command::{Server, ringway, run};
+use crate::command::{Finished, Server, ringway, run};
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
@@ -134,7 +134,7 @@ fn a_full_queue_refuses_and_what_was_put_before_is_said() {
     let lines = "x\n".repeat(4000);
     let finished = server.queue_with_input(&["put", "small", "-"], lines.as_bytes());
     assert_eq!(finished.code, Some(1), "{finished:?}");
-    assert!(finished.stderr.contains("1024 messages had been put"), "{finished:?}");
+    assert!(finished.stderr.contains("1500 messages had been put"), "{finished:?}");
     assert!(finished.stderr.contains("full"), "{finished:?}");
     server.queue(&["declare", "ring", "--messages-max", "10", "--when-full", "drop-oldest"]).well();
     let lines: String = (0..30).map(|number| format!("{number}\n")).collect();
@@ -144,16 +144,33 @@ fn a_full_queue_refuses_and_what_was_put_before_is_said() {
 }
 
 #[test]
+fn a_take_whose_output_ends_says_how_many_it_has_acknowledged() {
+    let server = Server::start(&["--shards", "1"]);
+    server.queue(&["declare", "jobs"]).well();
+    let lines = format!("{:99}\n", "x").repeat(9000);
+    server.queue_with_input(&["put", "jobs"], lines.as_bytes()).well();
+    let mut take = ringway();
+    take.args(["queue", "--address", &server.address, "take", "jobs", "--count=9000", "--ack"]);
+    let mut child = take.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let output = BufReader::new(child.stdout.take().expect("a pipe"));
+    assert_eq!(output.lines().take(4097).count(), 4097);
+    let said = Finished::new(child.wait_with_output().expect("it ends")).one_line(1);
+    let left = server.queue(&["take", "jobs", "--count=9000", "--ack"]).well().lines().count();
+    assert!(said.contains(&format!("before that: {} messages", 9000 - left)), "{left}: {said}");
+}
+
+#[test]
 fn more_lines_than_a_queue_holds_are_put_in_parts() {
     let server = Server::start(&["--shards", "1"]);
-    let lines: String = (0..3000).map(|number| format!("{number}\n")).collect();
-    for (name, limit) in [("few", "--messages-max=100"), ("light", "--bytes-max=2KiB")] {
-        server.queue(&["declare", name, limit, "--dedup", "1m"]).well();
-        let numbered = server.queue_with_input(&["put", name, "--producer", "7"], lines.as_bytes());
-        assert!(numbered.one_line(1).contains("the queue is too small"));
+    let lines: String = (0..1500).map(|number| format!("{number:1010}\n")).collect();
+    for (name, limit) in [("few", "--messages-max=100"), ("light", "--bytes-max=1MiB")] {
+        server.queue(&["declare", name, limit]).well();
+        server.queue(&["put", name, "first"]).well();
         let refused = server.queue_with_input(&["put", name], lines.as_bytes());
         let stored = server.queue(&["take", name, "--count", "3000", "--ack"]).well();
-        assert!(lines.starts_with(&stored) && refused.stderr.contains("full"), "{refused:?}");
+        let stored = stored.strip_prefix("first\n").expect("it is the oldest");
+        assert!(stored.lines().count() == 99 || stored.len() > 1_000_000, "{refused:?}");
+        assert!(lines.starts_with(stored) && refused.stderr.contains("full"), "{refused:?}");
         let put = format!("{} messages had been put", stored.lines().count());
         assert!(refused.stderr.contains(&put), "{refused:?}");
 
@@ -165,8 +182,10 @@ fn more_lines_than_a_queue_holds_are_put_in_parts() {
                 taken += &server.queue(&["take", name, "--count=99", "--ack", "--wait=20s"]).well();
             }
         });
-        assert_eq!(taken, lines);
+        assert!(taken == lines, "{name} has other lines");
     }
+    let numbered = server.queue_with_input(&["put", "few", "--producer=7"], lines.as_bytes());
+    assert!(numbered.one_line(1).contains("the queue is too small"));
 }
 
 #[test]

@@ -80,14 +80,18 @@ impl Batch {
         &self.records
     }
 
-    /// Copies of the earlier and the later half, for a queue that is too small for the whole batch.
-    /// Of an odd number of messages, the later half has one more.
-    pub fn halves(&self) -> [Self; 2] {
-        let (early, mut at) = (self.count / 2, 0);
+    /// Copies of up to `count` of the first messages, and of the remaining ones.
+    pub fn split_at(&self, count: u32) -> [Self; 2] {
+        let (early, mut at) = (count.min(self.count), 0);
         (0..early).for_each(|_| at += record::record_bytes(&self.records[at..]));
         let (first, last) = self.records.split_at(at);
         [(first, early), (last, self.count - early)]
             .map(|(records, count)| Self { records: records.to_vec(), count })
+    }
+
+    /// Splits at least two messages into the earlier and the later half.
+    pub(crate) fn halves(&self) -> [Self; 2] {
+        self.split_at(self.count / 2)
     }
 
     /// Whether a message has a key.

@@ -50,7 +50,7 @@ impl InputArguments {
         }
     }
 
-    fn reads_stdin(&self) -> bool {
+    pub fn reads_stdin(&self) -> bool {
         self.messages.is_empty() || self.messages == ["-"]
     }
 

@@ -206,38 +206,65 @@ impl Putting<'_> {
             return Ok(());
         }
         let batch = std::mem::take(&mut self.batch);
-        self.put_batch(&batch)?;
+        match self.producer {
+            Some(producer) => self.put_numbered(&batch, producer)?,
+            None => self.put_batch(&batch, self.batch_messages_max)?,
+        }
         self.batch = batch;
         self.batch.clear();
         Ok(())
     }
 
-    /// Puts a batch, in parts if the whole is larger than the queue.
-    fn put_batch(&mut self, batch: &Batch) -> Outcome {
-        let client = &mut self.session.client;
-        let placed = match &mut self.producer {
-            Some(producer) => {
-                let placed = client.put_as(self.queue, *producer, batch);
-                producer.sequence += u64::from(batch.count());
-                placed
+    /// Puts a batch in parts of up to `messages_max`. Arguments are put as a whole or not at all,
+    /// but lines fill the queue, since their batches are only a matter of timing.
+    fn put_batch(&mut self, batch: &Batch, messages_max: u32) -> Outcome {
+        if batch.count() > messages_max {
+            let halves = batch.split_at(batch.count() / 2);
+            return halves.iter().try_for_each(|half| self.put_batch(half, messages_max));
+        }
+        let may_split = batch.count() > 1 && self.arguments.input.reads_stdin();
+        match self.session.client.put_batch(self.queue, batch) {
+            Err(error) if may_split && error.code() == Some(Code::TooLarge) => {
+                self.batch_messages_max = batch.count().div_ceil(2);
+                self.put_batch(batch, self.batch_messages_max)
             }
-            None => client.put_batch(self.queue, batch),
-        };
-        match placed {
-            Err(error) if error.code() == Some(Code::TooLarge) && batch.count() > 1 => {
-                if self.producer.is_some() {
-                    // A repeat must have the same batches, also after a change of the limits.
-                    let count = counted(batch.count().into());
-                    return Err(Failure::failed(
-                        format!("--producer puts {count} together, and the queue is too small"),
-                        "raise its --messages-max or --bytes-max, or put without --producer",
-                    ));
-                }
-                self.batch_messages_max = batch.count() / 2;
-                batch.halves().iter().try_for_each(|half| self.put_batch(half))
+            // One by one, so that a queue that holds puts makes only one more of them wait in vain.
+            Err(error) if may_split && error.code() == Some(Code::QueueFull) => {
+                self.put_batch(batch, 1)
             }
             placed => placed.map(|placed| self.note(&placed)).map_err(failure),
         }
+    }
+
+    /// Puts the next messages of a producer. The queue recognizes only whole batches, and the last
+    /// one of an earlier run was shorter if its input ended early. So this searches for its length.
+    fn put_numbered(&mut self, batch: &Batch, mut producer: Producer) -> Outcome {
+        let mut left = batch.clone();
+        while !left.is_empty() {
+            let mut count = left.count();
+            let placed = loop {
+                let [first, rest] = left.split_at(count);
+                match self.session.client.put_as(self.queue, producer, &first) {
+                    Ok(placed) => {
+                        left = rest;
+                        break placed;
+                    }
+                    Err(error) if count > 1 && error.code() == Some(Code::Conflict) => count -= 1,
+                    Err(error) if count > 1 && error.code() == Some(Code::TooLarge) => {
+                        let count = counted(count.into());
+                        return Err(Failure::failed(
+                            format!("--producer puts {count} together, and the queue is too small"),
+                            "raise its --messages-max or --bytes-max, or put without --producer",
+                        ));
+                    }
+                    Err(error) => return Err(failure(error)),
+                }
+            };
+            self.note(&placed);
+            producer.sequence += u64::from(count);
+        }
+        self.producer = Some(producer);
+        Ok(())
     }
 
     fn document(&self, name: &str) -> Value {

@@ -117,7 +117,12 @@ fn take_and_ack(
             }
             break;
         }
-        hand_over(session, &taken, arguments)?;
+        hand_over(session, &taken, arguments).inspect_err(|_| {
+            if done > 0 {
+                let done = counted(done);
+                ringway_command::remark!("the output has ended; acknowledged before that: {done}");
+            }
+        })?;
         let settlement = session.client.ack(&taken, &[taken.all()]).map_err(failure)?;
         check_settled(settlement.settled, taken.count())?;
         done += u64::from(taken.count());

@@ -43,7 +43,7 @@ fn what_was_done_before_a_failure_is_in_its_document() {
     let lines = "x\n".repeat(4000);
     let put = server.queue_with_input(&["put", "small", "-", "--json"], lines.as_bytes());
     assert_eq!(error(&put, 1), "QueueFull");
-    assert_eq!(json(&put.stdout)["messages"], 1024);
+    assert_eq!(json(&put.stdout)["messages"], 1500);
     // What found nothing has its own document, without an error.
     server.queue(&["take", "small", "--count", "1500", "--ack"]).well();
     let none = server.queue(&["take", "small", "--json"]);

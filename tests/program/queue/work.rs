@@ -61,6 +61,15 @@ fn a_put_that_is_repeated_is_stored_once() {
     assert_eq!((&first["duplicates"], &again["duplicates"]), (&0.into(), &3000.into()));
     let figures = json(&server.queue(&["stat", "once", "--json"]).well());
     assert_eq!(figures["ready"], 3001);
+
+    // The source of the earlier runs has died, each time a little later.
+    server.queue(&["purge", "once"]).well();
+    let put = ["put", "once", "--producer", "18"];
+    for count in [1500, 1700, 2100, 3000, 3000] {
+        let first: String = lines.split_inclusive('\n').take(count).collect();
+        server.queue_with_input(&put, first.as_bytes()).well();
+    }
+    assert_eq!(server.queue(&["take", "once", "--count", "9000", "--ack"]).well(), lines);
 }
 
 #[test]

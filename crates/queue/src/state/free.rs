@@ -25,8 +25,8 @@ use crate::log::segments::Segments;
 
 pub(crate) const FULL: Rejection = Rejection::new(
     Code::QueueFull,
-    "the queue is full: messages_max or bytes_max is reached; `ringway queue alter` raises them \
-        with --messages-max and --bytes-max",
+    "the queue is full: this would exceed messages_max or bytes_max; `ringway queue alter` raises \
+        them with --messages-max and --bytes-max",
 );
 
 const NONE_TO_DROP: Rejection = Rejection::new(
