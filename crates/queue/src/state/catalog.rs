@@ -256,6 +256,7 @@ impl Catalog {
         let queue = self.at_mut(slot);
         let before = std::mem::replace(&mut queue.name, name.clone());
         self.names.remove(&before);
+        self.touch_partner(&name);
         self.names.insert(name, slot);
     }
 
@@ -422,12 +423,17 @@ impl Catalog {
         self.names.remove(&queue.name);
         self.count.subtract(1);
         self.gauges.get_mut(place).map(std::mem::take);
-        // The gauges of a queue and of its dead letters depend on each other.
-        let home = queue.name.as_str().strip_suffix(ringway_protocol::name::DEAD_LETTER_SUFFIX);
-        let partner = home.map_or_else(|| queue.name.dead_letter(), |it| QueueName::new(it).ok());
-        partner.and_then(|name| self.named(&name)).map(|slot| self.at_mut(slot));
+        self.touch_partner(&queue.name);
         self.deleted.insert(slot, queue);
         Ok(())
+    }
+
+    /// Notes that a name has come or gone. The gauges of a queue and of its dead letters depend on
+    /// each other, so the other one of the two counts as changed.
+    fn touch_partner(&mut self, name: &QueueName) {
+        let home = name.as_str().strip_suffix(ringway_protocol::name::DEAD_LETTER_SUFFIX);
+        let partner = home.map_or_else(|| name.dead_letter(), |it| QueueName::new(it).ok());
+        partner.and_then(|name| self.named(&name)).map(|slot| self.at_mut(slot));
     }
 
     /// Returns the slot of a deleted queue that is not free yet.
