@@ -3,7 +3,7 @@
 use ringway_protocol::frame::HEADER_BYTES;
 use ringway_protocol::limits::{ATTRIBUTE_VALUE_BYTES_MAX, FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringway_protocol::record::{self, Attribute};
-use ringway_protocol::{Code, Records, Rejection};
+use ringway_protocol::{Code, Records, Rejection, Tags};
 
 use crate::error::Error;
 use crate::new_message::NewMessage;
@@ -16,6 +16,8 @@ const RECORDS_BYTES_MAX: usize = FRAME_BYTES_MAX - HEADER_BYTES;
 pub struct Batch {
     records: Vec<u8>,
     count: u32,
+    /// The kinds of attributes that its messages have.
+    tags: Tags,
 }
 
 impl Batch {
@@ -36,15 +38,19 @@ impl Batch {
         attributes.iter().try_for_each(check)?;
         let before = self.records.len();
         record::write(&mut self.records, attributes, payload);
-        if let Err(rejection) = Records::parse(&self.records[before..], 1) {
-            self.records.truncate(before);
-            return Err(Error::Invalid(rejection));
-        }
+        let tags = match Records::parse(&self.records[before..], 1) {
+            Ok(record) => record.tags(),
+            Err(rejection) => {
+                self.records.truncate(before);
+                return Err(Error::Invalid(rejection));
+            }
+        };
         if self.records.len() > RECORDS_BYTES_MAX {
             self.records.truncate(before);
             return too_large("the batch does not fit a frame of 1 MiB");
         }
         self.count += 1;
+        self.tags = self.tags | tags;
         Ok(())
     }
 
@@ -85,8 +91,10 @@ impl Batch {
         let (early, mut at) = (count.min(self.count), 0);
         (0..early).for_each(|_| at += record::record_bytes(&self.records[at..]));
         let (first, last) = self.records.split_at(at);
-        [(first, early), (last, self.count - early)]
-            .map(|(records, count)| Self { records: records.to_vec(), count })
+        [(first, early), (last, self.count - early)].map(|(records, count)| {
+            let tags = Records::parse(records, count).map_or(Tags::NONE, |it| it.tags());
+            Self { records: records.to_vec(), count, tags }
+        })
     }
 
     /// Splits at least two messages into the earlier and the later half.
@@ -94,16 +102,21 @@ impl Batch {
         self.split_at(self.count / 2)
     }
 
-    /// Whether a message has a key.
-    pub(crate) fn has_keys(&self) -> bool {
-        let records = ringway_protocol::Records::parse(self.as_bytes(), self.count());
-        records.is_ok_and(|records| records.tags().meets(ringway_protocol::Tags::KEY))
+    /// Whether a message has one of these kinds of attributes.
+    pub(crate) fn has(&self, tags: Tags) -> bool {
+        self.tags.meets(tags)
+    }
+
+    /// Whether each message has a deduplication id.
+    pub(crate) fn has_only_named(&self) -> bool {
+        Records::parse(&self.records, self.count)
+            .is_ok_and(|records| records.iter().all(|it| it.deduplication_id().is_some()))
     }
 
     /// Drops the messages and keeps the memory.
     pub fn clear(&mut self) {
         self.records.clear();
-        self.count = 0;
+        (self.count, self.tags) = (0, Tags::NONE);
     }
 }
 

@@ -134,6 +134,7 @@ impl<L: Link> Batcher<L> {
         let begun = self
             .hub
             .ready(To::Part(queue, addressed.part))
+            .filter(|_| !addressed.asks_first)
             .and_then(|link| Begun::now(link, &call));
         state.in_flight = Some(SentBatch { batch, addressed, begun });
     }

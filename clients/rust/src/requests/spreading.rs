@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::name::part_of;
 use ringway_protocol::request::{PUT_PREFIX_BYTES, Producer};
-use ringway_protocol::{QueueId, QueueOptions, Reply, Request, SpreadOrder};
+use ringway_protocol::{QueueId, QueueOptions, Reply, Request, SpreadOrder, Tags};
 
 use crate::batch::Batch;
 use crate::link::hub::{Hub, To};
@@ -65,6 +65,8 @@ pub(super) struct Addressed {
     pub producer: Option<Producer>,
     /// Whether the program has chosen the numbers.
     pub is_own: bool,
+    /// Whether the client has to ask for the parts before this put, and address it again.
+    pub asks_first: bool,
     /// Whether the client should ask for the parts after this put.
     pub asks: bool,
 }
@@ -109,7 +111,9 @@ impl<L: Link> Hub<L> {
         own: Option<Producer>,
         batch: &Batch,
     ) -> Addressed {
-        let (part, id, asks) = self.spreading.change(queue, |parts| {
+        // These attributes choose the part of a message, unless numbers choose another one.
+        let chooses_part = batch.has(Tags::DEDUPLICATION | Tags::SESSION);
+        let (part, id, asks_first, asks) = self.spreading.change(queue, |parts| {
             let is_quiet = || {
                 let current = To::Part(queue, parts.putting.map_or(0, |it| it.0));
                 self.ready(current).is_some_and(|link| link.shared().mux().busy() == 0)
@@ -124,14 +128,16 @@ impl<L: Link> Hub<L> {
             parts.left = parts.left.saturating_sub(batch.count());
             let (part, id) = parts.putting.unwrap_or((0, self.producer));
             let part = own.map_or(part, |it| part_of(&it.id.to_le_bytes(), parts.count.max(1)));
-            // Such a queue refuses numbers together with keys.
-            let is_numbered = parts.count < 2 || !parts.is_ordered || !batch.has_keys();
-            (part, is_numbered.then_some(id), parts.count_put())
+            // A queue that keeps the order of keys refuses numbers together with them.
+            let is_numbered =
+                parts.count == 1 || !(chooses_part || parts.is_ordered && batch.has(Tags::KEY));
+            let asks_first = parts.count == 0 && chooses_part && own.is_none();
+            (part, is_numbered.then_some(id), asks_first, parts.count_put())
         });
         let fits = batch.as_bytes().len() + PRODUCER_PUT_BYTES <= FRAME_BYTES_MAX;
         let next = || self.numbers.fetch_add(batch.count().into(), Ordering::Relaxed);
         let numbers = || id.filter(|_| fits).map(|id| Producer { id, sequence: next() });
-        Addressed { part, producer: own.or_else(numbers), is_own: own.is_some(), asks }
+        Addressed { part, producer: own.or_else(numbers), is_own: own.is_some(), asks_first, asks }
     }
 
     /// The part for the next subscription.
@@ -144,14 +150,19 @@ impl<L: Link> Hub<L> {
 
     /// Asks for the parts of a queue. Without an answer, requests go where they went before.
     pub(super) async fn learn_parts(&self, queue: QueueId) {
+        self.learn_parts_within(queue, Deadline::after(ANSWER_TIME)).await;
+    }
+
+    /// Like [`Hub::learn_parts`], with another deadline.
+    pub(super) async fn learn_parts_within(&self, queue: QueueId, deadline: Deadline) {
         let read = |reply: Reply<'_>| match reply {
             Reply::Described(it) => Some((it.parts, it.options)),
             _ => None,
         };
-        let (deadline, describe) = (Deadline::after(ANSWER_TIME), Request::Describe { queue });
+        let describe = Request::Describe { queue };
         if let Ok((count, options)) = Box::pin(self.call_within(deadline, &describe, read)).await {
             self.spreading.change(queue, |parts| {
-                parts.count = count.into();
+                parts.count = usize::from(count).max(1);
                 parts.is_ordered = options.spread_order == SpreadOrder::PerKey;
                 parts.turn_messages = turn_messages(&options);
             });

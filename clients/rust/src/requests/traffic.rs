@@ -148,11 +148,16 @@ impl<L: Link> Hub<L> {
     pub(super) async fn put_addressed(
         &self,
         queue: QueueId,
-        Addressed { part, producer: mut numbered, is_own, asks }: Addressed,
+        mut addressed: Addressed,
         batch: &Batch,
         (mut begun, deadline): (Option<Begun<L>>, Deadline),
     ) -> Result<Placed, Error> {
         let mut queue = self.directory.current(queue);
+        if addressed.asks_first {
+            self.learn_parts_within(queue, deadline).await;
+            addressed = self.address(queue, None, batch);
+        }
+        let Addressed { part, producer: mut numbered, is_own, asks, .. } = addressed;
         let (began, mut before) = (Instant::now(), None);
         loop {
             let write = |outbox: &mut Outbox, number| match numbered {
@@ -189,9 +194,9 @@ impl<L: Link> Hub<L> {
                     numbered = None;
                 }
                 Err(error)
-                    if numbered.is_some()
-                        && error.fate_unknown()
+                    if error.fate_unknown()
                         && error.ends_connection()
+                        && (numbered.is_some() || batch.has_only_named())
                         && self.remembers(queue, began, deadline).await =>
                 {
                     before = Some(error);

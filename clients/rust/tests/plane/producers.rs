@@ -94,6 +94,31 @@ fn a_producer_goes_on_where_another_stopped() {
     assert_eq!(refusal(overlapping), Code::Conflict);
 }
 
+#[test]
+fn a_spread_queue_knows_the_deduplication_ids_of_other_clients() {
+    let (plane, client) = served();
+    let spread = QueueOptions { spread: 2, dedup_ms: 60_000, ..QueueOptions::default() };
+    let queue = client.declare("spread", Some(spread)).unwrap();
+    let ids = Vec::from_iter((0..16).map(|number| format!("order-{number}")));
+    let messages = || ids.iter().map(|id| NewMessage::new("x").deduplication_id(id.as_str()));
+    let mut batch = Batch::default();
+    messages().for_each(|message| batch.add(&message).unwrap());
+    // The replies to the greeting and to the request for the parts arrive, but not that to the put.
+    let replies = Arc::new(AtomicI64::new(3));
+    producer(&plane, &replies).put_batch(queue, &batch).expect("the put is repeated");
+    assert!(replies.load(Ordering::Relaxed) < 0, "the cut happened");
+    for _ in 0..20 {
+        let connect = || Client::connect(&plane.address().to_string(), &Options::default());
+        connect().unwrap().put_batch(queue, &batch).unwrap();
+        let other = connect().unwrap();
+        let sender = other.sender(queue);
+        messages().for_each(|message| sender.send(&message).unwrap());
+        sender.flush().unwrap();
+    }
+    client.put_batch(queue, &batch).unwrap();
+    assert_eq!(client.purge(queue).unwrap(), 16);
+}
+
 /// A queue with order per key does not accept producer numbers, so the client leaves out its own.
 #[test]
 fn a_spread_queue_with_keys_takes_what_the_client_puts() {
