@@ -59,8 +59,13 @@ pub fn run(session: &mut Session, arguments: &StartArguments) -> Outcome {
         None => workflow.start_new_with(&input, &options).map(|id| (id, true)),
     };
     let (id, started) = started.map_err(no_workflow(name))?;
+    let is_for_script = !session.json && !std::io::stdout().is_terminal();
+    if !started && (is_for_script || arguments.wait && !session.json) {
+        let news = format!("{name} {id} is there already, so this input is not used");
+        ringway_command::remark!("{}", terminal::line(&news));
+    }
     if !arguments.wait {
-        if !session.json && !std::io::stdout().is_terminal() {
+        if is_for_script {
             // A script that starts an instance needs its id.
             return print(format!("{id}\n").as_bytes());
         }

@@ -184,8 +184,31 @@ fn more_lines_than_a_queue_holds_are_put_in_parts() {
         });
         assert!(taken == lines, "{name} has other lines");
     }
-    let numbered = server.queue_with_input(&["put", "few", "--producer=7"], lines.as_bytes());
-    assert!(numbered.one_line(1).contains("the queue is too small"));
+}
+
+#[test]
+fn numbered_lines_continue_after_a_small_queue_was_full() {
+    let server = Server::start(&["--shards", "1"]);
+    server.queue(&["declare", "few", "--messages-max=1000", "--dedup=1h"]).well();
+    let lines: String = (0..2500).map(|number| format!("{number}\n")).collect();
+    let put = || server.queue_with_input(&["put", "few", "--producer=7"], lines.as_bytes());
+    let take = || server.queue(&["take", "few", "--count=3000", "--ack"]).well();
+    let mut taken = String::new();
+    for _ in 0..2 {
+        assert!(put().stderr.contains("full"));
+        taken += &take();
+    }
+    server.queue(&["alter", "few", "--messages-max=5000"]).well();
+    put().well();
+    assert_eq!(taken + &take(), lines);
+}
+
+#[test]
+fn lines_fill_a_quota() {
+    let server = Server::start(&["--shards", "1", "--quota", "q=500,0"]);
+    server.queue(&["declare", "q"]).well();
+    let put = server.queue_with_input(&["put", "q"], "x\n".repeat(2500).as_bytes());
+    assert!(put.stderr.contains("500 messages had been put"), "{put:?}");
 }
 
 #[test]

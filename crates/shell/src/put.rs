@@ -56,7 +56,8 @@ pub struct PutArguments {
     id: Option<String>,
 
     /// Number the messages, from 0 or from N on, as this producer's: what the queue has is not
-    /// stored again, if it was declared with --dedup
+    /// stored again, if it was declared with --dedup. Lines are then put in batches: they wait
+    /// until there are 1,024, or the input ends
     #[arg(long, value_name = "ID[@N]")]
     producer: Option<ProducerText>,
 }
@@ -229,7 +230,10 @@ impl Putting<'_> {
                 self.put_batch(batch, self.batch_messages_max)
             }
             // One by one, so that a queue that holds puts makes only one more of them wait in vain.
-            Err(error) if may_split && error.code() == Some(Code::QueueFull) => {
+            Err(error)
+                if may_split
+                    && matches!(error.code(), Some(Code::QueueFull | Code::QuotaExceeded)) =>
+            {
                 self.put_batch(batch, 1)
             }
             placed => placed.map(|placed| self.note(&placed)).map_err(failure),
@@ -238,8 +242,10 @@ impl Putting<'_> {
 
     /// Puts the next messages of a producer. The queue recognizes only whole batches, and the last
     /// one of an earlier run was shorter if its input ended early. So this searches for its length.
+    /// It does not fill a queue one by one, since that remembers only so many batches.
     fn put_numbered(&mut self, batch: &Batch, mut producer: Producer) -> Outcome {
-        let mut left = batch.clone();
+        let (mut left, reads_stdin) = (batch.clone(), self.arguments.input.reads_stdin());
+        let may_split = |count| count > 1 && reads_stdin;
         while !left.is_empty() {
             let mut count = left.count();
             let placed = loop {
@@ -250,12 +256,8 @@ impl Putting<'_> {
                         break placed;
                     }
                     Err(error) if count > 1 && error.code() == Some(Code::Conflict) => count -= 1,
-                    Err(error) if count > 1 && error.code() == Some(Code::TooLarge) => {
-                        let count = counted(count.into());
-                        return Err(Failure::failed(
-                            format!("--producer puts {count} together, and the queue is too small"),
-                            "raise its --messages-max or --bytes-max, or put without --producer",
-                        ));
+                    Err(error) if may_split(count) && error.code() == Some(Code::TooLarge) => {
+                        count = count.div_ceil(2);
                     }
                     Err(error) => return Err(failure(error)),
                 }

@@ -14,7 +14,7 @@ use ringway_command::units::{Size, Span, count, count_within};
 use ringway_protocol::options::LEASE_MS_MAX;
 
 use super::finish::give_back;
-use super::take::{check_settled, payloads, print_payloads};
+use super::take::{check_settled, payloads, print_payloads, say_acknowledged};
 use super::{Session, counted, document, failure};
 
 /// How long a wait for the next delivery may keep a signal waiting.
@@ -27,8 +27,11 @@ Examples:
   ringway queue subscribe jobs                      prints and acknowledges, until Ctrl-C
   ringway queue subscribe jobs --count 100          ends after a hundred
   ringway queue subscribe jobs --wait 5s            ends when nothing came for five seconds
-  ringway queue subscribe jobs --rate 10 | ./work   at most ten a second
+  ringway queue subscribe jobs --rate 10            at most ten a second
   ringway queue subscribe jobs --group audit --json a document a line
+
+A message is acknowledged when it is printed, so a program at the end of a pipe loses what it has \
+not done when it fails. `ringway work` acknowledges after the work.
 
 What was delivered and not printed comes back at once when it ends. Code 1: --wait was over before \
 any message came. With --json it is a document a message, or one error.";
@@ -166,7 +169,7 @@ fn print_all(
         let written = print_some(subscription.client(), &taken, count, (arguments, json));
         let first_unused = if written.is_ok() { count } else { 0 };
         *back += u64::from(give_back(subscription.client(), &taken, first_unused));
-        written?;
+        written.inspect_err(|_| say_acknowledged(printed))?;
         let done = Range { first: 0, count };
         let settlement = subscription.ack(&taken, &[done]).map_err(failure)?;
         check_settled(settlement.settled, count)?;

@@ -117,12 +117,7 @@ fn take_and_ack(
             }
             break;
         }
-        hand_over(session, &taken, arguments).inspect_err(|_| {
-            if done > 0 {
-                let done = counted(done);
-                ringway_command::remark!("the output has ended; acknowledged before that: {done}");
-            }
-        })?;
+        hand_over(session, &taken, arguments).inspect_err(|_| say_acknowledged(done))?;
         let settlement = session.client.ack(&taken, &[taken.all()]).map_err(failure)?;
         check_settled(settlement.settled, taken.count())?;
         done += u64::from(taken.count());
@@ -147,6 +142,14 @@ fn take(
         ..TakeOptions::default()
     };
     session.client.take(queue, &options).map_err(failure)
+}
+
+/// Says how many messages are gone, of which the reader of a pipe may have seen only a few.
+pub fn say_acknowledged(count: u64) {
+    if count > 0 {
+        let count = counted(count);
+        ringway_command::remark!("the output has ended; acknowledged before that: {count}");
+    }
 }
 
 /// Whether a lease lasted until its messages were printed.

@@ -28,8 +28,10 @@ use crate::containers::figure::Figure;
 use crate::containers::heap::heap;
 use crate::limits::QUOTAS_MAX;
 
-const EXCEEDED: Rejection =
-    Rejection::new(Code::QuotaExceeded, "the queues of this prefix hold as much as they may");
+const EXCEEDED: Rejection = Rejection::new(
+    Code::QuotaExceeded,
+    "the queues of this prefix hold as much as they may, or have too little room for this put",
+);
 
 const NOT_A_SCOPE: Rejection = Rejection::new(
     Code::InvalidName,
