@@ -64,7 +64,7 @@ impl Store {
         }
         let sentence = format!(
             "the queue exists with {}: declare it with the same options, or let the declaration \
-             update them with its option 'update'",
+             update them (--update, or update=True)",
             differences.join(", ")
         );
         Err(Refused { code: Code::Conflict, sentence })

@@ -143,8 +143,8 @@ impl Case<'_> {
     fn slow(&self) -> Entry {
         let (name, lease_ms) = (self.name, self.queue.options.lease_ms);
         let text = format!("Leases of {name} run out, so its messages are delivered again.");
-        let remedy = "The server's log names the consumers. If they need more time, \
-            and do not choose their own lease, lengthen that of the queue";
+        let remedy = "The server's log names the consumers that were still connected. If they \
+            need more time, and do not choose their own lease, lengthen that of the queue";
         let seconds = (lease_ms.div_ceil(1_000) * 4).clamp(30, LEASE_MS_MAX / 1_000);
         self.entry(&text, remedy).run(&format!("queue alter {name} --lease {seconds}s"))
     }
