@@ -16,6 +16,7 @@ from multiprocessing.pool import ThreadPool
 from typing import Any
 
 import pytest
+from server import until
 
 import ringway
 
@@ -136,6 +137,25 @@ def test_an_executor_that_acknowledges_too_early_causes_a_warning(
         queue.put_many(["a", "b"])
         assert [*threads.map(lambda it: it.payload, queue.consume(idle=0.2))] == [b"a", b"b"]
         assert caplog.text.count("an executor acknowledges") == 1
+
+
+def test_returning_a_message_that_its_loop_has_acknowledged_causes_a_warning(
+    address: str, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with ringway.connect(address) as client:
+        queue = client.declare(name)
+        queue.put_many([*"abcde"])
+        [own] = queue.take()
+        own.ack()
+        own.nack()
+        batch = [*queue.consume(idle=0.2)]
+        until(lambda: all(it.settled for it in batch))
+        batch[0].ack()
+        assert "does not come again" not in caplog.text
+        batch[1].nack()
+        batch[2].reject()
+        batch[3].release()
+        assert caplog.text.count("does not come again") == 3
 
 
 def test_messages_fetched_by_hand_are_settled_by_hand(address: str, name: str) -> None:

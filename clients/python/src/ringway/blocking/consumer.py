@@ -79,6 +79,7 @@ class Consumer:
                 current,
             )
         elif current.may_be_acknowledged:
+            current.is_passed = True
             self._intake.settle(current, "ack", requests.ack)
         else:
             log.warning("%s is not acknowledged: the program has failed to settle it", current)

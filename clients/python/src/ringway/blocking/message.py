@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator, Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -70,6 +71,7 @@ class Message:
         "_record",
         "deliveries",
         "is_blocked",
+        "is_passed",
         "lease",
         "sequence",
     )
@@ -85,6 +87,8 @@ class Message:
         """How often it was delivered, this time included."""
         self.is_blocked = False
         """Whether a Raft group without a majority has refused its result."""
+        self.is_passed = False
+        """Whether a loop has acknowledged it, and moved on to the next message."""
 
     def __repr__(self) -> str:
         return f"<Message {self.sequence}, delivery {self.deliveries}, {self.size} bytes>"
@@ -373,6 +377,9 @@ class Message:
             self.renew_lease()
         elif self.lease.ways.get(self._position) not in _FULFILLED[way]:
             raise self._late(LeaseLost)
+        elif self.is_passed and way != "ack":
+            sentence = "%s does not come again: its loop has acknowledged it. Get batches by take()"
+            logging.getLogger("ringway").warning(sentence, self)
 
     def _store(self, send: Callable[[], T]) -> T:
         """Sends a result. It waits for an absent Raft group as long as for a server."""
