@@ -41,6 +41,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 How = Callable[[int, int, Iterable[int]], Request[Settled]]
 """Makes the request for a queue, a lease and positions."""
+log = logging.getLogger("ringway")
 ERROR_CHARACTERS_MAX = 16_000
 """How much of an error and of its traceback is sent. The server keeps less."""
 _FULFILLED: dict[Way, tuple[Way, ...]] = {
@@ -378,7 +379,7 @@ class Message:
             raise self._late(LeaseLost)
         elif self.is_passed and way != "ack":
             sentence = "%s does not come again: its loop has acknowledged it. Get batches by take()"
-            logging.getLogger("ringway").warning(sentence, self)
+            log.warning(sentence, self)
 
     async def _store(self, send: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Sends a result. It waits for an absent Raft group as long as for a server."""
