@@ -487,11 +487,11 @@ fn print_repair(repaired: &Repaired, target: &Path, content: &str, json: bool) -
     }
     let mut lines = Vec::from_iter(damages.iter().map(place).chain(sentences));
     if !incomplete.is_empty() {
-        lines.push(format!(
-            "changes of {} are lost, so this list may be incomplete: check their queues, groups, \
-             schedules and numbers of messages; acknowledged ones may return",
-            several(incomplete.len() as u64, "partition")
-        ));
+        lines.push(
+            "more may be lost than can be listed: check that no queue, group or schedule is \
+             missing, and the numbers of messages; acknowledged ones may return"
+                .to_owned(),
+        );
     }
     if repaired.is_of_cluster {
         lines.push(

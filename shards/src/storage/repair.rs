@@ -56,7 +56,7 @@ pub struct Repaired {
     pub corrected: Vec<Damage>,
     /// What the new directory is known to lack.
     pub losses: Vec<Loss>,
-    /// The partitions that have lost changes, such as acknowledgements or new options.
+    /// The partitions that may have lost changes, such as acknowledgements or whole new queues.
     pub incomplete: Vec<u16>,
     /// Whether the old directory is that of a cluster's host.
     pub is_of_cluster: bool,
@@ -222,10 +222,8 @@ fn salvage_all(
         write(&salvaged, partition, &mut writer, target)?;
         repaired.queues += salvaged.store.queues() as u64;
         repaired.messages += salvaged.store.messages();
-        let has_lost_end = salvaged.store.queues() > 0 && remains.has_lost_end(partition);
-        repaired
-            .incomplete
-            .extend((salvaged.has_lost_changes || has_lost_end).then_some(partition));
+        let is_incomplete = salvaged.has_lost_changes || remains.has_lost_end(partition);
+        repaired.incomplete.extend(is_incomplete.then_some(partition));
         repaired.losses.extend(salvaged.losses);
         repaired.damages.extend(salvaged.damages);
     }

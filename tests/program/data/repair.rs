@@ -32,6 +32,10 @@ fn repair(data: &Data) -> (Value, Data) {
     (report, new)
 }
 
+fn admits_a_loss(report: &Value) -> bool {
+    report["lost"][0].is_object() || report["incomplete_partitions"][0].is_number()
+}
+
 /// Returns the messages of all queues, including those that have got another name.
 fn emptied(data: &Data) -> Vec<String> {
     let server = data.serve(&FLAGS);
@@ -201,6 +205,40 @@ fn the_lost_end_of_a_log_is_not_taken_for_a_crash() {
 }
 
 #[test]
+fn a_queue_that_is_lost_without_a_trace_is_reported() {
+    let data = Data::new();
+    let server = data.serve(&["--shards=1", "--spin=0s"]);
+    let client = server.client();
+    for (number, name) in ["early", "vanishes", "late"].into_iter().enumerate() {
+        client.put(client.declare(name, None).expect("declared"), &[payload(number)]).expect("put");
+    }
+    server.signal("TERM");
+    assert_eq!(server.ended().0.code(), Some(0));
+    let check = |how: &str| {
+        let (report, new) = repair(&data);
+        assert!(admits_a_loss(&report), "{how}: {report}");
+        assert!(!emptied(&new).contains(&payload(1)), "{how}");
+        let other = Data::new();
+        let said = run(&["data", "repair", text(data.path()), "--to", text(other.path())]).well();
+        assert!(said.contains("no queue, group or schedule is missing"), "{how}: {said}");
+    };
+    let [(path, first), (_, second)] = [0, 1].map(|it| find(&data, "log-", payload(it).as_bytes()));
+    let (whole, length) = (fs::read(&path).expect("it was written"), payload(0).len());
+    let mut with_hole = whole.clone();
+    let next_entry = (first + length).next_multiple_of(8);
+    with_hole[next_entry..second + length].fill(0);
+    let zeros = vec![0; whole.len()];
+    for (how, bytes) in
+        [("cut", &whole[..next_entry]), ("hole", &with_hole), ("empty", &[]), ("zeros", &zeros)]
+    {
+        fs::write(&path, bytes).expect("the test's own file");
+        check(how);
+    }
+    fs::remove_file(path).expect("the test's own file");
+    check("deleted");
+}
+
+#[test]
 fn a_damaged_checkpoint_or_file_of_settings_costs_nothing() {
     let data = Data::new();
     let server = data.serve(&FLAGS);
@@ -308,6 +346,7 @@ fn any_damage_leaves_a_valid_directory_and_is_reported() {
         // The last write before a kill may look incomplete.
         let most = if is_bit { 1 } else { 30 };
         let most = if text(path).contains("checkpoint-") { 0 } else { most };
-        assert!(left.difference(&found).count() <= most, "{context}");
+        let missing = left.difference(&found).count();
+        assert!(missing <= most && (missing <= 1 || admits_a_loss(&report)), "{context}");
     }
 }

@@ -73,8 +73,10 @@ pub(super) struct Remains {
     /// The log files, oldest first, each with the seed of its checksums.
     logs: Vec<(Arc<DataFile>, u32)>,
     manifest: Manifest,
-    /// The logs that have lost their last entries.
-    shortened: Vec<FileHeader>,
+    /// The logs that have lost entries without a trace of their partitions.
+    with_holes: Vec<FileHeader>,
+    /// The files that have lost their header, which says whose entries a log has.
+    headless: Vec<FileHeader>,
     /// Whether the last changes of any partition may be missing.
     has_gap: bool,
     parts: Vec<Entry>,
@@ -163,8 +165,10 @@ impl Remains {
 
     /// Returns true if the last changes of a partition may be missing.
     pub fn has_lost_end(&self, partition: u16) -> bool {
-        self.has_gap
-            || self.shortened.iter().any(|log| self.is_of_cluster || log.has_entries_of(partition))
+        let may_have_had = |log: &FileHeader| {
+            self.is_of_cluster || self.headless.contains(log) || log.has_entries_of(partition)
+        };
+        self.has_gap || self.with_holes.iter().any(may_have_had)
     }
 
     /// Returns true if the log with this number may have entries after the checkpoint.
@@ -233,6 +237,7 @@ impl Remains {
                 };
                 let seed = [u32::from_le_bytes(*stored), crc32c(covered)].into_iter().find(fits);
                 let seed = seed.or_else(|| seed_of_entries(&file, self.manifest.synced(&named)));
+                self.headless.push(named);
                 (named, seed.unwrap_or(crc32c(covered)))
             }
         };
@@ -352,7 +357,7 @@ impl Remains {
         }
         if at < synced {
             self.damages.push(damage(file, at));
-            self.shortened.push(file.stored.header);
+            self.with_holes.push(file.stored.header);
         }
         Ok((all, complete))
     }
@@ -364,7 +369,18 @@ impl Remains {
         to: u64,
     ) -> Result<Vec<Entry>, StorageError> {
         self.damages.push(damage(file, from));
-        guess_entries(file, from, to)
+        let (guessed, log) = (guess_entries(file, from, to)?, file.stored.header);
+        let is_own = |Entry { header, .. }: &Entry| {
+            usize::from(header.partition) < self.places.len()
+                && log.has_entries_of(header.partition)
+        };
+        let is_explained =
+            guessed.last().is_some_and(|last| last.end() == to) && guessed.iter().all(is_own);
+        // The indices of a Raft log show each of its gaps.
+        if !is_explained && !self.is_of_cluster {
+            self.with_holes.push(log);
+        }
+        Ok(guessed)
     }
 }
 
