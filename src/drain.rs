@@ -70,13 +70,11 @@ fn list(mut left_over: Vec<(String, u64)>) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-/// Prints what was left over, by queue. `stores` is true if the server has a data directory, which
-/// keeps the other messages.
-pub fn farewell(report: &DrainReport, stores: bool, strict: bool) -> Outcome {
+/// Prints what was left over, by queue, or else `otherwise`.
+pub fn farewell(report: &DrainReport, otherwise: &str, strict: bool) -> Outcome {
     let left_over = of_users(report.left_over.clone());
     if left_over.is_empty() {
-        let left = if stores { "every message is stored" } else { "every queue is empty" };
-        notice(format_args!("drained, {left}"));
+        notice(format_args!("drained, {otherwise}"));
         return Ok(());
     }
     for (queue, messages) in &left_over {

@@ -178,6 +178,13 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     };
     notice(format_args!("{signal}: draining for at most {}; again to end at once", settings.drain));
     let lacks_files = plane.lacks_files();
+    let otherwise = if plane.has_found_damage() {
+        "but files were damaged or missing: run `ringway data check` before the next start"
+    } else if settings.data.is_some() {
+        "every message is stored"
+    } else {
+        "every queue is empty"
+    };
     let mut forecast = Forecast::new(config.drain);
     let watch = |plane: &Plane| {
         forecast.tell_when_due(|| plane.left_over());
@@ -191,7 +198,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
         let sentence = "files of the data directory were deleted, so stored messages are lost";
         return Err(Failure::failed(sentence, "the log names the files; see docs/storage.md"));
     }
-    farewell(&report, settings.data.is_some(), config.strict_drain)
+    farewell(&report, otherwise, config.strict_drain)
 }
 
 /// Lets the budget follow the limit of a container that is resized.

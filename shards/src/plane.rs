@@ -107,6 +107,11 @@ impl Plane {
         self.data.as_ref().is_some_and(FileThreads::lacks_files)
     }
 
+    /// Returns true if damaged payloads or missing files were found since the start.
+    pub fn has_found_damage(&self) -> bool {
+        self.data.as_ref().is_some_and(FileThreads::is_damaged)
+    }
+
     /// Returns the address that all shards of the plane share.
     pub fn address(&self) -> SocketAddr {
         self.address

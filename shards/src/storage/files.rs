@@ -258,6 +258,11 @@ impl FileThreads {
         self.archive.lacks_files()
     }
 
+    /// See [`Archive::is_damaged`].
+    pub fn is_damaged(&self) -> bool {
+        self.archive.is_damaged()
+    }
+
     /// Starts the threads.
     ///
     /// # Errors

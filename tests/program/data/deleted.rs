@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::Data;
+use super::{Data, write_checkpoints};
 use crate::command::run;
 use crate::http::get;
 use crate::waiting::until;
@@ -34,6 +34,22 @@ fn a_missing_directory_or_log_is_named_and_refuses_puts_until_it_is_back() {
     server.signal("TERM");
     let (status, said) = server.ended();
     assert!(status.code() == Some(1) && said.contains("stored messages are lost"), "{said}");
+}
+
+#[test]
+fn a_server_that_has_lost_old_payloads_does_not_call_them_stored() {
+    let data = Data::new();
+    let server = data.serve(&["--shards=1"]);
+    let queue = server.client().declare("jobs", None).expect("declared");
+    server.client().put(queue, &[[7; 1_000]; 900]).expect("put");
+    data.kill(server);
+    write_checkpoints(data.path());
+    let mut server = data.serve(&["--shards=1"]);
+    fs::remove_file(data.path().join("log-0000000001-0.ringway")).expect("it has the payloads");
+    server.next_line_with("log-0000000001-0.ringway");
+    server.signal("TERM");
+    let (_, said) = server.ended();
+    assert!(said.contains("ringway data check") && !said.contains("is stored"), "{said}");
 }
 
 #[test]
