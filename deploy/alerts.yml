@@ -60,6 +60,10 @@ groups:
         expr: ringway:attention{cause="disk_low"} unless on (job, instance) ringway:attention{cause="disk_full"}
         for: 5m
         annotations: *entry
+      - alert: RingwayReloadFailed
+        expr: ringway:attention{cause="reload_failed"}
+        for: 5m
+        annotations: *entry
       - alert: RingwayCertificateExpires
         expr: ringway:attention{cause="certificate"}
         for: 5m

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, SystemTime};
 
+use ringway_gateway::resources::Monitor;
 use ringway_protocol::Rejection;
 use ringway_shards::encryption::Certificates;
 use ringway_shards::users::User;
@@ -67,6 +68,8 @@ pub struct Renewal {
     pub files: WatchedFiles,
     pub certificates: Option<Certificates>,
     pub users: Option<Users>,
+    /// It is told of files that cannot be loaded, since these would also prevent the next start.
+    pub monitor: Monitor,
 }
 
 impl Renewal {
@@ -115,7 +118,9 @@ impl Renewal {
     fn renew_certificates(&mut self, is_requested: bool) {
         let Some(certificates) = &self.certificates else { return };
         if self.files.are_due(is_requested) {
-            match certificates.reload() {
+            let reloaded = certificates.reload();
+            self.monitor.note_certificates(reloaded.is_ok());
+            match reloaded {
                 Ok(()) => notice("new connections use the certificates that were loaded again"),
                 Err(error) => log::error!("the earlier certificates stay in use: {error}"),
             }
@@ -133,6 +138,7 @@ impl Renewal {
                 replace(&users).map_err(|why| why.sentence.to_owned())?;
                 Ok(several(users.len() as u64, "user"))
             });
+            self.monitor.note_users(replaced.is_ok());
             match replaced {
                 Ok(count) => notice(format_args!("the users were read again: {count}")),
                 Err(error) => log::error!("the earlier users stay: {error}"),

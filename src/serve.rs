@@ -147,14 +147,14 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     log.map(Log::begin).transpose().map_err(no_thread)?;
     // When this is dropped, after the drain, the last spans are sent.
     let _exporting = exporter.map(Exporter::begin).transpose().map_err(no_thread)?;
-    config.monitor.begin(settings.data.clone(), certificates.clone()).map_err(no_thread)?;
+    config.monitor.clone().begin(settings.data.clone(), certificates.clone()).map_err(no_thread)?;
     watch_memory_limit().map_err(no_thread)?;
     if arguments.until_stdin_ends {
         follow_stdin().map_err(no_thread)?;
     }
     let announced = announce(&server, config.port_file.as_deref())?;
     supervisor::tell(NotifyState::Ready);
-    let renewal = Renewal { files, certificates, users: config.users };
+    let renewal = Renewal { files, certificates, users: config.users, monitor: config.monitor };
     let signal = supervisor::watch(
         |time| server.answers(time),
         || renewal.follow(|users| server.replace_users(users), |reload| stop.wait(reload)),

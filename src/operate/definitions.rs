@@ -57,6 +57,11 @@ pub fn export(ExportArguments { prefix, session }: ExportArguments) -> Outcome {
             &prefix.unwrap_or_default(),
             usize::MAX,
         ))?;
+        if file.is_empty() {
+            ringway_command::remark!(
+                "no queue was exported: there is none, or this user has no permission for any"
+            );
+        }
         if session.json {
             session.document(&json!({ "definitions": file }))
         } else {

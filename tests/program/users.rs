@@ -151,6 +151,24 @@ fn http_and_grpc_have_the_same_permissions() {
 }
 
 #[test]
+fn an_operator_learns_of_a_broken_file_and_of_an_empty_export() {
+    let users = Users::make();
+    users.create("operator", &["--operate"]);
+    let (server, token) = (users.serve(&[]), users.options("operator").token);
+    users.client(&server, "worker").declare("orders", None).expect("made");
+    let ask = |command| run(&[command, "--address", &server.address, "--token", &token]);
+    assert!(ask("export").stderr.contains("no queue"));
+
+    let warns = || ask("status").stdout.contains("cannot load its changed users");
+    assert!(!warns());
+    let text = fs::read_to_string(users.path("users.toml")).expect("read");
+    fs::write(users.path("users.toml"), format!("{text}[shop\n")).expect("written");
+    until("the status warns", warns);
+    fs::write(users.path("users.toml"), text).expect("written");
+    until("the warning ends", || !warns());
+}
+
+#[test]
 fn a_revoked_user_is_gone_within_a_second() {
     let users = Users::make();
     let mut server = users.serve(&[]);

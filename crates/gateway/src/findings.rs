@@ -31,6 +31,17 @@ fn of_resources(host: &str, it: &Resources, now_ms: u64, entries: &mut Vec<Entry
         let remedy = "Enlarge it, or let consumers empty the largest queues. This shows them";
         entries.push(Entry::new(Cause::DiskLow, host, &text, remedy).run("usage --by disk"));
     }
+    let invalid = match (it.has_invalid_users, it.has_invalid_certificates) {
+        (true, true) => Some("users and certificates"),
+        (true, false) => Some("users"),
+        (false, true) => Some("certificates"),
+        (false, false) => None,
+    };
+    if let Some(what) = invalid {
+        let text = format!("The {host} cannot load its changed {what}, and keeps the old ones.");
+        let remedy = "Correct the file that its log names, or the next start will fail";
+        entries.push(Entry::new(Cause::ReloadFailed, host, &text, remedy));
+    }
     let left_s = it.valid_until_s - (now_ms / 1_000) as i64;
     if it.valid_until_s != 0 && left_s < AMPLE_SECONDS.min((it.valid_until_s - it.valid_from_s) / 5)
     {

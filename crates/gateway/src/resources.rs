@@ -35,6 +35,12 @@ pub struct Resources {
     /// When it expires; 0 if there is none.
     #[prost(int64, tag = 4)]
     pub valid_until_s: i64,
+    /// Whether the last attempt to load the certificates again has failed.
+    #[prost(bool, tag = 5)]
+    pub has_invalid_certificates: bool,
+    /// The same for the users.
+    #[prost(bool, tag = 6)]
+    pub has_invalid_users: bool,
 }
 
 /// A driver that shards of a host use. The hosts of a cluster send this to each other.
@@ -103,11 +109,12 @@ impl Monitor {
             {
                 known = validity(&config).map(|validity| (config, validity));
             }
-            let (valid_from_s, valid_until_s) = known.as_ref().map_or((0, 0), |it| it.1);
             let disk = data.as_deref().and_then(size_and_free_bytes);
-            let (disk_size_bytes, disk_free_bytes) = disk.unwrap_or_default();
-            self.watched().resources =
-                Resources { disk_size_bytes, disk_free_bytes, valid_from_s, valid_until_s };
+            {
+                let it = &mut self.watched().resources;
+                (it.disk_size_bytes, it.disk_free_bytes) = disk.unwrap_or_default();
+                (it.valid_from_s, it.valid_until_s) = known.as_ref().map_or((0, 0), |it| it.1);
+            }
             self.findings();
         };
         measure();
@@ -118,6 +125,16 @@ impl Monitor {
             }
         };
         thread::Builder::new().name("monitor".to_owned()).spawn(repeat).map(drop)
+    }
+
+    /// Notes whether the changed files of the certificates could be loaded.
+    pub fn note_certificates(&self, are_valid: bool) {
+        self.watched().resources.has_invalid_certificates = !are_valid;
+    }
+
+    /// Notes whether the changed file of the users could be loaded.
+    pub fn note_users(&self, are_valid: bool) {
+        self.watched().resources.has_invalid_users = !are_valid;
     }
 
     /// Returns the last measurement.

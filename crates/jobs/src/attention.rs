@@ -43,6 +43,7 @@ causes! {
     HostSick, "host_sick", Warning, "sick";
     LinkBroken, "link_broken", Warning, "broken link";
     DiskLow, "disk_low", Warning, "disk almost full";
+    ReloadFailed, "reload_failed", Warning, "invalid files";
     Certificate, "certificate", Warning, "certificate expires";
     QuotaExceeded, "quota_exceeded", Warning, "quota exceeded";
     HotShard, "hot_shard", Warning, "saturates its shard";

@@ -121,6 +121,26 @@ fn another_process_on_the_cpu_of_a_shard() {
 
 #[ignore = "needs promtool"]
 #[test]
+fn a_key_that_cannot_be_loaded() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let [cert, key] = ["cert", "key"].map(|name| format!("{}/{name}", folder.path().display()));
+    let pair = rcgen::KeyPair::generate().expect("a key");
+    let fields = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
+    fs::write(&cert, fields.self_signed(&pair).expect("signed").pem()).expect("written");
+    fs::write(&key, pair.serialize_pem()).expect("written");
+    let server = Server::start(&["--shards=1", "--spin=0s", "--cert", &cert, "--key", &key]);
+    let url = format!("https://{}/metrics", server.address);
+    let page = || curl(&["--cacert", &cert, &url]).expect("it answers");
+    let warns = || page().lines().any(|it| it.contains("reload_failed") && !it.ends_with(" 0"));
+    fs::write(&key, "no key").expect("written");
+    crate::waiting::until("the server has tried the file", warns);
+    Recording::of(&Scrape::of_page("server", Some(&page()))).fires(&["RingwayReloadFailed"]);
+    fs::write(&key, pair.serialize_pem()).expect("written");
+    crate::waiting::until("the warning ends", || !warns());
+}
+
+#[ignore = "needs promtool"]
+#[test]
 fn a_certificate_that_is_not_renewed() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let [cert, key] = ["cert", "key"].map(|name| format!("{}/{name}", folder.path().display()));
