@@ -35,7 +35,7 @@ Examples:
   ringway queue put jobs - --producer 17@0 < lines       run again after a failure: stored once
 
 Any queue knows the --id of an unfinished job. Only a queue that was declared with --dedup knows \
-other repeats; others store them, and nothing says so.
+other repeats; others store them.
 
 The id of a single job is printed. Without --id, a queue that has --track chooses @SEQUENCE.";
 
@@ -114,6 +114,14 @@ pub fn run(session: &mut Session, arguments: &PutArguments) -> Outcome {
         return Err(Failure::usage("--id names one job", remedy));
     }
     let queue = session.open(&arguments.name)?;
+    let expects_dedup = arguments.message.dedup_id.is_some() || arguments.producer.is_some();
+    if expects_dedup && session.client.describe(queue).is_ok_and(|it| it.options.dedup_ms == 0) {
+        let name = &arguments.name;
+        ringway_command::remark!(
+            "warning: {name} stores repeats, since it has no --dedup: \
+             set it with `ringway queue alter {name} --dedup 1h`"
+        );
+    }
     let has_ids = arguments.id.is_some() || options::controls(session, queue)?.track_ms.is_some();
     let mut putting = Putting {
         session,

@@ -50,6 +50,14 @@ fn a_put_that_is_repeated_is_stored_once() {
     let [first, again] = [(); 2].map(|()| json(&server.queue(&named).well()));
     assert_eq!((&first["duplicates"], &again["duplicates"]), (&0.into(), &1.into()));
     assert_eq!(first["first_sequence"], again["first_sequence"]);
+    server.queue(&["declare", "plain"]).well();
+    for flag in ["--dedup-id=payment-7", "--producer=3"] {
+        let warns = |name| server.queue(&["put", name, "pay", flag]).stderr.contains("no --dedup");
+        assert!(warns("plain"), "{flag}");
+        server.queue(&["alter", "plain", "--dedup", "1h"]).well();
+        assert!(!warns("plain"), "{flag}");
+        server.queue(&["alter", "plain", "--dedup", "0s"]).well();
+    }
     let several = server.queue(&["put", "once", "a", "b", "--dedup-id", "x"]);
     assert_eq!(several.code, Some(2), "{several:?}");
 
