@@ -97,11 +97,6 @@ impl Batch {
         })
     }
 
-    /// Splits at least two messages into the earlier and the later half.
-    pub(crate) fn halves(&self) -> [Self; 2] {
-        self.split_at(self.count / 2)
-    }
-
     /// Whether a message has one of these kinds of attributes.
     pub(crate) fn has(&self, tags: Tags) -> bool {
         self.tags.meets(tags)
@@ -145,9 +140,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn halves_make_the_whole() {
+    fn the_parts_of_a_batch_make_the_whole() {
         let batch = Batch::of(&["one", "", "three", "four", "five"]).unwrap();
-        let [early, late] = batch.halves();
+        let [early, late] = batch.split_at(2);
         assert_eq!((early.count(), late.count()), (2, 3));
         assert_eq!([early.as_bytes(), late.as_bytes()].concat(), batch.as_bytes());
         assert!(Records::parse(early.as_bytes(), 2).is_ok());

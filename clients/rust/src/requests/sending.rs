@@ -171,12 +171,14 @@ impl<L: Link> Batcher<L> {
 
     /// Puts a batch that is too large for its queue as several smaller ones.
     async fn put_in_parts(&self, batch: &Batch) -> Result<(), Error> {
-        let mut left = Vec::from_iter(batch.halves().into_iter().rev());
+        let stacked = |batch: &Batch| {
+            let [early, late] = batch.split_at(batch.count() / 2);
+            [late, early]
+        };
+        let mut left = Vec::from(stacked(batch));
         while let Some(batch) = left.pop() {
             match self.hub.put_batch(self.queue, &batch).await {
-                Err(error) if is_too_large(&error, &batch) => {
-                    left.extend(batch.halves().into_iter().rev());
-                }
+                Err(error) if is_too_large(&error, &batch) => left.extend(stacked(&batch)),
                 placed => placed.map(|_| ())?,
             }
         }
