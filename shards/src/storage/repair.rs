@@ -222,7 +222,7 @@ fn salvage_all(
         write(&salvaged, partition, &mut writer, target)?;
         repaired.queues += salvaged.store.queues() as u64;
         repaired.messages += salvaged.store.messages();
-        let is_incomplete = salvaged.has_lost_changes || remains.has_lost_end(partition);
+        let is_incomplete = salvaged.has_lost_changes || remains.may_lack_changes(partition);
         repaired.incomplete.extend(is_incomplete.then_some(partition));
         repaired.losses.extend(salvaged.losses);
         repaired.damages.extend(salvaged.damages);
@@ -277,6 +277,9 @@ fn salvage(
         usual = Some(salvaged);
     }
     let mut salvage = begin();
+    if usual.is_none() {
+        salvage.note_loss(&[]);
+    }
     for part in &parts {
         match part.is_valid {
             true => salvage.apply_definitions(&part.read()?),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ringway_client::{GroupFlags, NewMessage, Retry, Start, TakeOptions};
 use serde_json::Value;
 
-use super::{Data, batch_of, damage, drain, flip, write_checkpoints};
+use super::{Data, batch_of, damage, drain, flip, shorten_logs, write_checkpoints};
 use crate::command::{run, setting};
 
 const FLAGS: [&str; 2] = ["--shards=2", "--spin=0s"];
@@ -259,6 +259,40 @@ fn a_damaged_checkpoint_or_file_of_settings_costs_nothing() {
             assert_eq!(report["messages"], 20, "the group has all: {how}: {report}");
             assert_eq!(emptied(&new), Vec::from_iter((10..20).map(payload)), "{how}");
         });
+    }
+}
+
+#[test]
+fn no_file_is_lost_with_its_messages_in_silence() {
+    let data = Data::new();
+    let fill = |names: [&str; 2]| {
+        let server = data.serve(&FLAGS);
+        let client = server.client();
+        for name in names {
+            client.put(client.declare(name, None).expect("declared"), &[name; 10]).expect("put");
+        }
+        server.signal("TERM");
+        assert_eq!(server.ended().0.code(), Some(0));
+    };
+    fill(["a", "b"]);
+    // The logs after this checkpoint count their entries from 1, so they show no gap.
+    run(&["data", "repartition", text(data.path()), "--partitions=8"]).well();
+    fill(["b", "c"]);
+    fs::remove_file(data.path().join("copy-of-checkpoint")).expect("it was written");
+    shorten_logs(data.path());
+    let files = fs::read_dir(data.path()).expect("the test's own folder").flatten();
+    let paths = files.map(|it| it.path()).filter(|it| text(it).ends_with(".ringway"));
+    for path in Vec::from_iter(paths) {
+        let bytes = fs::metadata(&path).expect("it exists").len() as usize;
+        for at in [0, bytes / 2] {
+            harm(&path, at, |how| {
+                let (report, _) = repair(&data);
+                let messages = report["messages"].as_u64().expect("a number");
+                assert!(messages == 40 || admits_a_loss(&report), "{how} {path:?}: {report}");
+                let has_logs = text(&path).contains("checkpoint-");
+                assert!(messages >= 20 || !has_logs, "{how} {path:?}: {report}");
+            });
+        }
     }
 }
 

@@ -77,7 +77,7 @@ pub(super) struct Remains {
     with_holes: Vec<FileHeader>,
     /// The files that have lost their header, which says whose entries a log has.
     headless: Vec<FileHeader>,
-    /// Whether the last changes of any partition may be missing.
+    /// Whether changes of any partition may be missing.
     has_gap: bool,
     parts: Vec<Entry>,
     /// `None` if this part of the checkpoint is lost.
@@ -115,7 +115,8 @@ impl Remains {
         let owner = if remains.is_of_cluster { CLUSTER } else { ALL };
         let original = newest.remove(&owner);
         newest.retain(|_, _| !remains.is_of_cluster);
-        if let Some(checkpoint) = remains.choose(folder, (owner, original))? {
+        let chosen = remains.choose(folder, (owner, original))?;
+        if let Some(checkpoint) = chosen {
             let file = |name @ (kind, owner, number)| {
                 files.get(&name).map(|it| it.0.clone()).unwrap_or_else(|| {
                     let header = folder.header(kind, owner, number);
@@ -141,8 +142,13 @@ impl Remains {
         for (kind, owner, number) in remains.manifest.missing(&names, |it| remains.is_later(it.2)) {
             let header = folder.header(kind, owner, number);
             remains.damages.push(missing_file(folder.path(), &header).into());
-            remains.has_gap |= kind == FileKind::Log;
+            if chosen.is_none_or(|copy| copy.name() != header.name()) {
+                remains.has_gap = true;
+                remains.is_checkpoint_whole &= kind == FileKind::Log;
+            }
         }
+        // Without its contents, nothing says which partitions the checkpoint had.
+        remains.has_gap |= remains.contents.is_none();
         Ok(remains)
     }
 
@@ -163,8 +169,8 @@ impl Remains {
         newest.map(|_| self.add_parts(&files)).transpose().map(|_| newest)
     }
 
-    /// Returns true if the last changes of a partition may be missing.
-    pub fn has_lost_end(&self, partition: u16) -> bool {
+    /// Returns true if a partition may lack changes that its other entries do not point to.
+    pub fn may_lack_changes(&self, partition: u16) -> bool {
         let may_have_had = |log: &FileHeader| {
             self.is_of_cluster || self.headless.contains(log) || log.has_entries_of(partition)
         };
