@@ -65,7 +65,7 @@ enum Verb {
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Read every byte, and report what is damaged and what can be recovered
+    /// Read every byte, and report what is damaged
     Check {
         /// The directory of `ringway serve --data`
         #[arg(value_name = "DIR")]
@@ -149,10 +149,13 @@ type Printed = Result<Outcome, Failure>;
 
 fn open(directory: &Path) -> Result<Snapshot, Failure> {
     Snapshot::open(directory).map_err(|error| {
-        if is_of_kind(&error, ErrorKind::NotFound) {
-            return Failure::usage(error, "name the directory of `ringway serve --data`");
+        if !is_of_kind(&error, ErrorKind::NotFound) {
+            failure(error, "the directory was not changed")
+        } else if directory.join("manifest").exists() {
+            Failure::failed(error, "`ringway data repair DIR --to NEW` copies all that is intact")
+        } else {
+            Failure::usage(error, "name the directory of `ringway serve --data`")
         }
-        failure(error, "the directory was not changed")
     })
 }
 
@@ -224,9 +227,11 @@ fn list(directory: &Path, json: bool) -> Printed {
         rows.push(vec!["last checkpoint".to_owned(), last]);
         print_rows(&["file", "of", "entries", "in use", "on disk", "age"], 2, rows.into_iter())?;
     }
-    let damaged = all.iter().flat_map(Snapshot::unreadable).next().map(|damage| {
-        Failure::failed(place(damage), "`ringway data check` says what can be recovered")
-    });
+    let damaged = all
+        .iter()
+        .flat_map(Snapshot::unreadable)
+        .next()
+        .map(|damage| Failure::failed(place(damage), "`ringway data check` lists all damage"));
     Ok(damaged.map_or(Ok(()), Err))
 }
 
@@ -304,23 +309,17 @@ fn report_text(report: &Report) -> String {
     for Damage { path, what, .. } in &report.warnings {
         text += &format!("warning: {}: {what}\n", path.display());
     }
-    let damaged = report.partitions.iter().enumerate().filter(|(_, it)| !it.is_whole);
-    // A lost log may concern hundreds of partitions, most of which never had a queue.
-    let (empty, others): (Vec<_>, Vec<_>) = damaged.partition(|(_, it)| it.entries == 0);
-    for (number, partition) in others {
-        text += &format!(
-            "partition {number}: {} with {} can be recovered\n",
-            entries(partition.entries),
-            several(partition.messages, "message"),
-        );
+    let counts = |is_whole: bool| {
+        let chosen = report.partitions.iter().filter(|it| it.is_whole == is_whole);
+        Vec::from_iter(chosen.map(|it| (it.entries, it.messages)))
+    };
+    let (damaged, whole) = (counts(false), counts(true));
+    if !damaged.is_empty() {
+        let before = summary(damaged.into_iter());
+        text += &format!("damage in {before} before it; a repair can often save more\n");
     }
-    if !empty.is_empty() {
-        let partitions = several(empty.len() as u64, "partition");
-        text += &format!("no entry can be recovered in {partitions}\n");
-    }
-    let whole = Vec::from_iter(report.partitions.iter().filter(|partition| partition.is_whole));
     if !whole.is_empty() {
-        text += &format!("{}\n", summary(whole.iter().map(|it| (it.entries, it.messages))));
+        text += &format!("no damage in {}\n", summary(whole.into_iter()));
     }
     text
 }
@@ -330,14 +329,14 @@ fn entries(count: u64) -> String {
     format!("{count} entr{}", if count == 1 { "y" } else { "ies" })
 }
 
-/// Says what whole partitions have, from the numbers of their entries and messages.
-fn summary(whole: impl Iterator<Item = (u64, u64)>) -> String {
+/// Says what some partitions have, from the numbers of their entries and messages.
+fn summary(counts: impl Iterator<Item = (u64, u64)>) -> String {
     let (mut partitions, mut all, mut messages) = (0, 0, 0);
-    for (of_entries, of_messages) in whole {
+    for (of_entries, of_messages) in counts {
         (partitions, all, messages) = (partitions + 1, all + of_entries, messages + of_messages);
     }
     let (partitions, messages) = (several(partitions, "partition"), several(messages, "message"));
-    format!("no damage in {partitions} with {} and {messages}", entries(all))
+    format!("{partitions} with {} and {messages}", entries(all))
 }
 
 fn back_up(directory: &Path, target: &Path, json: bool) -> Printed {

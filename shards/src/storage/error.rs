@@ -42,7 +42,7 @@ pub enum StorageError {
     },
     /// Stored bytes were changed or lost.
     #[error(
-        "{}: damaged at byte {offset}: {what}; `ringway data check` says what can be recovered",
+        "{}: damaged at byte {offset}: {what}; `ringway data check` lists all damage",
         path.display()
     )]
     Damaged {

@@ -71,7 +71,7 @@ fn a_start_without_its_logs_asks_for_them() {
     let refused = run(&["serve", "--listen=127.0.0.1:0", "--shards=1", "--data", path]);
     assert!(refused.stderr.contains("put all of them back"), "{refused:?}");
     let checked = run(&["data", "check", path]);
-    assert!(checked.stdout.contains("no entry can be recovered in 256 part"), "{checked:?}");
+    assert!(checked.stdout.contains("damage in 256 partitions with 0 entries"), "{checked:?}");
     assert!(!checked.stdout.contains("no damage"), "{checked:?}");
     move_logs(&elsewhere, &data);
     let server = data.serve(&["--shards=1"]);
