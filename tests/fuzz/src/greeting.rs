@@ -13,10 +13,10 @@ pub fn check(input: &[u8]) {
         assert_eq!(written, input, "{greet:?}");
     }
     written.clear();
-    let decoded = bounded(reply_bytes_max(input), || Welcome::decode_with_membership(input));
-    if let Ok((welcome, membership)) = decoded {
+    let decoded = bounded(reply_bytes_max(input), || Welcome::decode_whole(input));
+    if let Ok((welcome, membership, server)) = decoded {
         assert!(usize::from(welcome.shard) < welcome.shards.len());
-        welcome.encode_with_membership(&membership, &mut written);
+        welcome.encode_whole(&membership, &server.unwrap_or_default(), &mut written);
         assert_eq!(written, input, "{welcome:?}");
     }
 }
