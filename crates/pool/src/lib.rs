@@ -332,9 +332,13 @@ fn finder(client: Client, creates: bool) -> Finder {
     let find = move |client: Client, name: String| async move {
         match client.open(&name).await {
             Err(error) if error.code() == Some(Code::NoSuchQueue) && creates => {
-                match client.declare(&name, None).await {
+                match client.declare_new(&name, None).await {
                     Err(refusal) if refusal.code() == Some(Code::Forbidden) => Err(error),
-                    declared => declared,
+                    Ok((queue, true)) => {
+                        log::info!("created the missing queue {name}, with the default options");
+                        Ok(queue)
+                    }
+                    declared => declared.map(|(queue, _)| queue),
                 }
             }
             opened => opened,

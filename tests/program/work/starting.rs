@@ -32,6 +32,16 @@ fn a_pool_waits_for_its_server_and_obeys_signals_meanwhile() {
 }
 
 #[test]
+fn a_pool_logs_each_time_that_it_creates_its_queue() {
+    let server = Server::start(&["--shards", "1"]);
+    let pool = Pool::start_in(folder(), &server.address, &["-n", "1", "--", "sh", "-c", ANSWER]);
+    let creations = || pool.log().matches("created the missing queue jobs").count();
+    wait("the pool creates its queue", || creations() == 1);
+    server.queue(&["rm", "jobs"]).well();
+    wait("it creates the queue again", || creations() == 2);
+}
+
+#[test]
 fn the_permission_to_take_suffices() {
     let secrets = folder();
     let users = secrets.path().join("users.toml");
