@@ -129,7 +129,8 @@ fn report(session: &Session, verb: &str, mended: &Mended) -> Outcome {
         Mended { left: 0, .. } => Ok(()),
         Mended { left, .. } => Err(Failure::failed(
             format!("{left} more were chosen"),
-            "their queue is paused or full, or they are gone, leased or behind one with their key",
+            "their queue is paused or full, or they are gone, leased or behind one with their key; \
+             a letter that `ringway job ls --state dead` shows as replaced can only be deleted",
         )),
     }
 }

@@ -88,6 +88,18 @@ fn failed_jobs_and_consumers_through_a_follower() {
 }
 
 #[test]
+fn the_retry_of_a_replaced_letter_says_why_it_stays() {
+    let server = Server::start(&["--shards=1", "--spin=0s"]);
+    fail_jobs(&server.client(), "shop", &FAILURES[..1]);
+    shell(&server, "ringway queue put shop again --id job-0; ringway queue take shop --ack").well();
+    let group = &column(&document(&server, "failed ls shop")["groups"], "id")[0];
+    let retry = shell(&server, &format!("ringway failed retry shop {group}"));
+    assert!(retry.code == Some(1) && retry.stderr.contains("as replaced"), "{}", retry.stderr);
+    assert!(shell(&server, "ringway job ls shop --state dead").well().contains("replaced"));
+    assert_eq!(document(&server, &format!("failed delete shop {group} --yes"))["count"], 1);
+}
+
+#[test]
 fn failed_jobs_and_consumers_of_a_spread_queue() {
     let server = Server::start(&["--shards=4", "--spin=0s"]);
     shell(&server, "ringway queue create jobs --spread 4 --deliveries-max 1").well();

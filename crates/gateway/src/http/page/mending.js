@@ -19,7 +19,9 @@ async function showFailures({ queue, failed }) {
     acting(
       () => post(["failures", verb], { queue }, JSON.stringify(choose())),
       ({ count, left }) => {
-        const why = "are gone, wait behind another one with their key, or their queue refuses them";
+        const why =
+          "are gone, were cancelled or put again, wait behind another one with their key, " +
+          "or their queue refuses them";
         return `${counted(count, "job")} ${done}.${left ? ` ${left} ${why}.` : ""}`;
       },
     );

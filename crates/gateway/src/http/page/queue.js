@@ -182,7 +182,8 @@ function actionsOn(queue, { sequence, state }) {
     () => ofQueue(queue, "replay", { sequence }),
     ({ moved, refused }) => {
       if (moved) return `No. ${sequence} is back in its queue.`;
-      if (refused) return `No. ${sequence} stays: its queue is full, paused, gone or forbidden.`;
+      const why = "its queue is full, paused, gone or forbidden, or it was cancelled or put again";
+      if (refused) return `No. ${sequence} stays: ${why}.`;
       return `No. ${sequence} is gone, leased, or behind one with its key: nothing was done.`;
     },
   );
