@@ -18,7 +18,10 @@ Examples:
   ringway queue ls --json | jq '.[] | select(.ready > 1000) | .queue'
 
 Quote patterns: the shell reads '*' and '>', too. In a pipe the columns have tabs between them and \
-no heading: queue, ready, leased.";
+no heading: queue, ready, leased.
+
+Messages that wait for their time, a retry or their key are in neither column. \
+`ringway queue stat` and `ringway top` count them.";
 
 const PURGE_EXAMPLES: &str = "\
 Examples:
