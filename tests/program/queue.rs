@@ -3,6 +3,7 @@
 mod documents;
 mod forms;
 mod paths;
+mod pipes;
 mod usage;
 mod watching;
 mod work;

@@ -19,6 +19,7 @@ pub mod message;
 pub mod moment;
 mod moving;
 mod options;
+mod outlet;
 mod pause;
 mod put;
 mod relay;

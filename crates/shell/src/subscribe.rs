@@ -1,20 +1,19 @@
 //! `ringway queue subscribe`: prints what comes and acknowledges it, until it is told to stop.
 
-use std::borrow::Cow;
 use std::cell::Cell;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ringway_client::{Client, Code, Error, Range, SubscribeOptions, Subscription, Taken};
+use ringway_client::{Client, Code, Error, Message, SubscribeOptions, Subscription, Taken};
 use ringway_command::failure::{Failure, Outcome};
-use ringway_command::output::print;
-use ringway_command::signals;
 use ringway_command::units::{Size, Span, count, count_within};
+use ringway_command::{signals, terminal};
 use ringway_protocol::options::LEASE_MS_MAX;
 
 use super::finish::give_back;
-use super::take::{check_settled, payloads, print_payloads, say_acknowledged};
+use super::outlet::{Cut, Outlet};
+use super::take::{payload_writer, say_dropped};
 use super::{Session, counted, document, failure};
 
 /// How long a wait for the next delivery may keep a signal waiting.
@@ -30,8 +29,10 @@ Examples:
   ringway queue subscribe jobs --rate 10            at most ten a second
   ringway queue subscribe jobs --group audit --json a document a line
 
-A message is acknowledged when it is printed, so a program at the end of a pipe loses what it has \
-not done when it fails. `ringway work` acknowledges after the work.
+A message is acknowledged when it is printed, or when the reader of a pipe has read it: \
+`| head -3` takes three. A reader that does not begin within a second, or pauses for half of the \
+lease, is not waited for until it has caught up. A reader that fails loses what it has read and \
+not done. `ringway work` acknowledges after the work.
 
 What was delivered and not printed comes back at once when it ends. Code 1: --wait was over before \
 any message came. With --json it is a document a message, or one error.";
@@ -102,16 +103,17 @@ pub fn run(session: &mut Session, arguments: &SubscribeArguments) -> Outcome {
     let Session { client, json, documented } = session;
     let json = *json;
     let mut subscription = client.subscribe(queue, &options).map_err(failure)?;
-    let mut back = 0;
-    let printed = print_all(&mut subscription, (arguments, json), &stop, documented, &mut back);
+    let mut outlet = Outlet::new(client, stop);
+    let outcome = print_all(&mut subscription, &mut outlet, (arguments, json), documented);
     let ended = end(subscription);
-    let (printed, back) = (printed?, back + ended.map_err(failure)?);
+    outcome?;
+    let (printed, back) = (outlet.printed, outlet.back + ended.map_err(failure)?);
     if !json {
         let back = if back > 0 { format!("; {} came back", counted(back)) } else { String::new() };
         ringway_command::remark!("{} from {}{back}", counted(printed), arguments.name);
     }
     match arguments.wait {
-        Some(wait) if printed == 0 && !stop.load(Ordering::Relaxed) => {
+        Some(wait) if printed == 0 && !outlet.is_interrupted() && !outlet.is_closed() => {
             let sentence = format!("no message in {} within {wait}", arguments.name);
             let remedy = "put some, or give --wait more time";
             Err(Failure::failed(sentence, remedy).named("NoMessage"))
@@ -133,74 +135,71 @@ fn end(mut subscription: Subscription) -> Result<u64, Error> {
     Ok(back + subscription.unsubscribe()?)
 }
 
-/// Prints until there are enough, none come, or a signal does; returns how many were printed.
-/// `back` counts the messages that it has returned to the queue.
+/// Prints until there are enough, none come, the reader ends, or a signal comes.
 fn print_all(
     subscription: &mut Subscription,
+    outlet: &mut Outlet,
     (arguments, json): (&SubscribeArguments, bool),
-    stop: &AtomicBool,
     documented: &Cell<bool>,
-    back: &mut u64,
-) -> Result<u64, Failure> {
-    let (mut printed, mut last, mut is_absent) = (0, Instant::now(), false);
+) -> Outcome {
+    let (mut last, mut is_absent, mut is_stale) = (Instant::now(), false, false);
     let most = arguments.count.unwrap_or(u64::MAX);
-    while printed < most && !stop.load(Ordering::Relaxed) {
+    let client = subscription.client().clone();
+    while outlet.printed < most && !outlet.is_interrupted() {
         let wait = arguments.wait.map(|wait| wait.0.saturating_sub(last.elapsed()));
         if wait.is_some_and(|wait| wait.is_zero()) {
             break;
         }
         let taken = match subscription.next(wait.map_or(LOOK, |wait| wait.min(LOOK))) {
             Ok(Some(taken)) => taken,
+            Ok(None) | Err(Error::Refused { code: Code::Draining, .. }) if outlet.is_closed() => {
+                break;
+            }
             Ok(None) => continue,
             Err(Error::Refused { code: Code::Draining, sentence }) => {
                 if !std::mem::replace(&mut is_absent, true) {
-                    ringway_command::remark!(
-                        "waiting: {}",
-                        ringway_command::terminal::line(&sentence)
-                    );
+                    ringway_command::remark!("waiting: {}", terminal::line(&sentence));
                 }
                 continue;
             }
             Err(error) => return Err(failure(error)),
         };
         is_absent = false;
-        let count = u64::from(taken.count()).min(most - printed) as u32;
+        // Deliveries from before a lost lease are lost too, and come again.
+        if is_stale && client.extend(&taken, Duration::from_millis(taken.lease_ms.into())).is_err()
+        {
+            continue;
+        }
+        is_stale = false;
+        let count = u64::from(taken.count()).min(most - outlet.printed) as u32;
         documented.set(true);
-        let written = print_some(subscription.client(), &taken, count, (arguments, json));
-        let first_unused = if written.is_ok() { count } else { 0 };
-        *back += u64::from(give_back(subscription.client(), &taken, first_unused));
-        written.inspect_err(|_| say_acknowledged(printed))?;
-        let done = Range { first: 0, count };
-        let settlement = subscription.ack(&taken, &[done]).map_err(failure)?;
-        check_settled(settlement.settled, count)?;
-        printed += u64::from(count);
+        let delivered = if json {
+            outlet.deliver(&taken, count, document_writer(&client, &taken))
+        } else {
+            say_dropped(&taken);
+            outlet.deliver(&taken, count, payload_writer(&client, &taken, arguments.raw))
+        };
+        match delivered {
+            Ok(()) => {}
+            // Behind a slow reader there is always a lease, and a restart of the server ends it.
+            Err(Cut::Lease(_)) if outlet.was_slow => {
+                ringway_command::remark!("a lease has ended: some messages are printed again");
+                is_stale = true;
+            }
+            Err(Cut::Lease(failure) | Cut::Output(failure)) => return Err(failure),
+        }
         last = Instant::now();
     }
-    Ok(printed)
+    Ok(())
 }
 
-fn print_some(
+/// Returns a function that writes a message as a line of JSON.
+fn document_writer(
     client: &Client,
     taken: &Taken,
-    count: u32,
-    (arguments, json): (&SubscribeArguments, bool),
-) -> Outcome {
-    if json {
-        let payloads = payloads(client, taken)?;
-        let some = taken.messages().zip(&payloads).take(count as usize);
-        let line = |(message, payload): (_, &Cow<'_, [u8]>)| {
-            format!(
-                "{}\n",
-                ringway_command::terminal::json(document::message(taken, &message, payload))
-            )
-        };
-        return print(some.map(line).collect::<String>().as_bytes());
+) -> impl Fn(&Message<'_>, &mut dyn Write) -> io::Result<()> {
+    move |message, stdout| {
+        let payload = client.body(taken, message).map_err(io::Error::other)?;
+        writeln!(stdout, "{}", terminal::json(document::message(taken, message, &payload)))
     }
-    if taken.dropped > 0 {
-        ringway_command::remark!(
-            "{} had been dropped before these: the queue was full",
-            taken.dropped
-        );
-    }
-    print_payloads(client, taken, count as usize, arguments.raw)
 }

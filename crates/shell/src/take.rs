@@ -1,7 +1,8 @@
 //! `ringway queue take`: messages to stdout, under a lease or acknowledged once they are printed.
 
 use std::borrow::Cow;
-use std::io;
+use std::io::{self, Write};
+use std::sync::Arc;
 
 use clap::Args;
 use ringway_client::{Client, GroupId, Message, QueueId, TakeOptions, Taken};
@@ -11,6 +12,7 @@ use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::options::{LEASE_MS_MAX, WAIT_MS_MAX};
 
 use super::finish::give_back;
+use super::outlet::{Cut, Outlet, acknowledge};
 use super::{Session, counted, document, failure, print_with};
 
 const EXAMPLES: &str = "\
@@ -21,8 +23,9 @@ Examples:
   ringway queue take jobs --group audit --json    for another group of consumers
   ringway queue take jobs.dead --json             why a message died, in its headers
 
-Without --ack the lease is on stderr: settle it with `ringway queue ack` or `nack`. Code 1 and \
-nothing on stdout: no message came.";
+Without --ack the lease is on stderr: settle it with `ringway queue ack` or `nack`. With --ack, \
+lines that the reader of a pipe has not read go back to the queue; see `subscribe --help`. Code 1 \
+and nothing on stdout: no message came.";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -49,8 +52,7 @@ pub struct TakeArguments {
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
 
-    /// Acknowledge the messages after they are printed, also those that a pipe such as `| head`
-    /// discards
+    /// Acknowledge the messages after they are printed
     #[arg(long)]
     ack: bool,
 
@@ -68,10 +70,10 @@ pub fn run(session: &mut Session, arguments: &TakeArguments) -> Outcome {
         ));
     }
     let from = (queue, session.group(queue, arguments.group.as_deref())?);
-    let taken = if arguments.ack {
+    let taken = if arguments.ack && !session.json {
         take_and_ack(session, from, arguments)?
     } else {
-        lease(session, from, arguments)?
+        take_once(session, from, arguments)?
     };
     if taken == 0 {
         ringway_command::remark!("no message in {} within {}", arguments.name, arguments.wait);
@@ -80,15 +82,18 @@ pub fn run(session: &mut Session, arguments: &TakeArguments) -> Outcome {
     Ok(())
 }
 
-/// One take; its lease is named, so that `ringway queue ack` can settle it.
-fn lease(
+/// One take. Without `--ack` its lease is named, so that `ringway queue ack` can settle it.
+fn take_once(
     session: &mut Session,
     from: (QueueId, GroupId),
     arguments: &TakeArguments,
 ) -> Result<u64, Failure> {
     let taken = take(session, from, arguments, arguments.count)?;
-    hand_over(session, &taken, arguments)?;
-    if !taken.is_empty() && !session.json {
+    print_taken(session, &taken, arguments)
+        .inspect_err(|_| _ = give_back(&session.client, &taken, 0))?;
+    if !taken.is_empty() && arguments.ack {
+        acknowledge(&session.client, &taken, taken.all())?;
+    } else if !taken.is_empty() && !session.json {
         ringway_command::remark!(
             "lease {lease} on {messages} for {time}; \
              when done: ringway queue ack {name} {lease} 0-{last}",
@@ -102,30 +107,24 @@ fn lease(
     Ok(taken.count().into())
 }
 
-/// Takes until there are enough or no more come. A message is acknowledged only once stdout has it.
+/// Takes, prints and acknowledges until there are enough or no more come.
 fn take_and_ack(
     session: &mut Session,
     from: (QueueId, GroupId),
     arguments: &TakeArguments,
 ) -> Result<u64, Failure> {
-    let mut done = 0;
-    while done < arguments.count {
-        let taken = take(session, from, arguments, arguments.count - done)?;
+    let mut outlet = Outlet::new(&session.client, Arc::default());
+    while outlet.printed < arguments.count {
+        let taken = take(session, from, arguments, arguments.count - outlet.printed)?;
+        say_dropped(&taken);
         if taken.is_empty() {
-            if session.json {
-                print_taken(session, &taken, arguments)?;
-            }
             break;
         }
-        hand_over(session, &taken, arguments).inspect_err(|_| say_acknowledged(done))?;
-        let settlement = session.client.ack(&taken, &[taken.all()]).map_err(failure)?;
-        check_settled(settlement.settled, taken.count())?;
-        done += u64::from(taken.count());
-        if session.json {
-            break; // one document
-        }
+        let write = payload_writer(&session.client, &taken, arguments.raw);
+        let delivered = outlet.deliver(&taken, taken.count(), write);
+        delivered.map_err(|(Cut::Output(failure) | Cut::Lease(failure))| failure)?;
     }
-    Ok(done)
+    Ok(outlet.printed)
 }
 
 fn take(
@@ -144,60 +143,39 @@ fn take(
     session.client.take(queue, &options).map_err(failure)
 }
 
-/// Says how many messages are gone, of which the reader of a pipe may have seen only a few.
-pub fn say_acknowledged(count: u64) {
-    if count > 0 {
-        let count = counted(count);
-        ringway_command::remark!("the output has ended; acknowledged before that: {count}");
-    }
-}
-
-/// Whether a lease lasted until its messages were printed.
-pub fn check_settled(settled: u32, printed: u32) -> Outcome {
-    if settled < printed {
-        return Err(Failure::failed(
-            format!("the lease ran out before all of {} was acknowledged", counted(printed.into())),
-            "what was not will be delivered again: give --lease more time",
-        ));
-    }
-    Ok(())
-}
-
-/// Prints a delivery, or returns it to its queue if that fails.
-fn hand_over(session: &Session, taken: &Taken, arguments: &TakeArguments) -> Outcome {
-    print_taken(session, taken, arguments).inspect_err(|_| _ = give_back(&session.client, taken, 0))
-}
-
-fn print_taken(session: &Session, taken: &Taken, arguments: &TakeArguments) -> Outcome {
-    if taken.dropped > 0 && !session.json {
+/// Says so if a full queue has dropped messages before those of a delivery.
+pub fn say_dropped(taken: &Taken) {
+    if taken.dropped > 0 {
         ringway_command::remark!(
             "{} had been dropped before these: the queue was full",
             taken.dropped
         );
     }
+}
+
+fn print_taken(session: &Session, taken: &Taken, arguments: &TakeArguments) -> Outcome {
     if session.json {
         let payloads = payloads(&session.client, taken)?;
         return session.document(&document::delivery(taken, &payloads, &arguments.name));
     }
-    print_payloads(&session.client, taken, usize::MAX, arguments.raw)
+    say_dropped(taken);
+    let write = payload_writer(&session.client, taken, arguments.raw);
+    print_with(|stdout| taken.messages().try_for_each(|message| write(&message, stdout)))
 }
 
-/// Prints the first payloads of a delivery as they come, with a newline after each or as they are.
-pub fn print_payloads(client: &Client, taken: &Taken, count: usize, raw: bool) -> Outcome {
-    print_with(|stdout| {
-        for message in taken.messages().take(count) {
-            match message.record.blob() {
-                None => stdout.write_all(message.record.payload)?,
-                Some(_) => {
-                    io::copy(&mut client.read_body(taken, &message), stdout)?;
-                }
-            }
-            if !raw {
-                stdout.write_all(b"\n")?;
-            }
+/// Returns a function that writes a payload as it comes, with a newline after it or as it is.
+pub fn payload_writer(
+    client: &Client,
+    taken: &Taken,
+    raw: bool,
+) -> impl Fn(&Message<'_>, &mut dyn Write) -> io::Result<()> {
+    move |message, stdout| {
+        match message.record.blob() {
+            None => stdout.write_all(message.record.payload)?,
+            Some(_) => _ = io::copy(&mut client.read_body(taken, message), stdout)?,
         }
-        Ok(())
-    })
+        if raw { Ok(()) } else { stdout.write_all(b"\n") }
+    }
 }
 
 /// The payloads of a delivery as a whole: those over 64 KiB are fetched.

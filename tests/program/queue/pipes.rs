@@ -1,0 +1,153 @@
+//! What `take --ack` and `subscribe` acknowledge when they print into a pipe.
+
+use std::io::Read;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use super::{json, served};
+use crate::command::{Finished, Server, free_address, ringway};
+use crate::waiting::until;
+
+const CONSUMERS: [&[&str]; 3] = [
+    &["take", "jobs", "--ack", "--count=500"],
+    &["subscribe", "jobs", "--count=500"],
+    &["subscribe", "jobs", "--count=500", "--batch=7"],
+];
+
+fn numbers(range: std::ops::Range<u32>) -> String {
+    range.map(|number| format!("{number}\n")).collect()
+}
+
+/// A server with 500 messages, which become dead letters if one delivery is wasted.
+fn filled() -> Server {
+    let server = Server::start(&["--shards=2", "--spin=0s"]);
+    server.queue(&["declare", "jobs", "--deliveries-max=1"]).well();
+    server.queue_with_input(&["put", "jobs"], numbers(0..500).as_bytes()).well();
+    server
+}
+
+fn start(server: &Server, arguments: &[&str]) -> Child {
+    let mut command = ringway();
+    command.args(["queue", "--address", &server.address]).args(arguments);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts")
+}
+
+/// Reads one line and no more, as the shell's `read` does.
+fn line(child: &mut Child) -> String {
+    let (stdout, mut bytes) = (child.stdout.as_mut().expect("stdout is piped"), Vec::new());
+    while bytes.last() != Some(&b'\n') {
+        let mut byte = [0];
+        stdout.read_exact(&mut byte).expect("a whole line comes");
+        bytes.extend(byte);
+    }
+    String::from_utf8(bytes).expect("a number")
+}
+
+fn ended(child: Child) -> Finished {
+    Finished::new(child.wait_with_output().expect("it ends"))
+}
+
+fn figure(server: &Server, name: &str) -> u64 {
+    let figures = json(&server.queue(&["stat", "jobs", "--json"]).well());
+    figures[name].as_u64().expect("a figure")
+}
+
+/// The numbers that are still in the queue, in ascending order.
+fn rest(server: &Server) -> String {
+    let lines = server.queue(&["take", "jobs", "--ack", "--count=999"]).well();
+    let mut rest: Vec<u32> = lines.lines().map(|it| it.parse().expect("a number")).collect();
+    rest.sort_unstable();
+    rest.iter().map(|number| format!("{number}\n")).collect()
+}
+
+#[test]
+fn head_takes_only_what_it_shows() {
+    for arguments in CONSUMERS {
+        let server = filled();
+        let mut head = Command::new("head");
+        head.arg("-3").stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut head = head.spawn().expect("it starts");
+        let mut command = ringway();
+        command.args(["queue", "--address", &server.address]).args(arguments);
+        let pipe = head.stdin.take().expect("stdin is piped");
+        let finished = Finished::new(command.stdout(pipe).output().expect("it runs"));
+        assert_eq!(ended(head).stdout, numbers(0..3));
+        assert!(finished.stderr.contains("before that: 3 messages"), "{finished:?}");
+        assert_eq!(rest(&server), numbers(3..500), "{arguments:?}");
+    }
+}
+
+#[test]
+fn a_slow_reader_outlasts_the_lease_and_loses_nothing_when_it_ends() {
+    let consume = |arguments: &[&str]| {
+        let server = filled();
+        let mut child = start(&server, &[arguments, &["--lease=8s"]].concat());
+        for number in 0..20 {
+            assert_eq!(line(&mut child), numbers(number..number + 1));
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        until("what was read is acknowledged", || figure(&server, "acks") == 20);
+        drop(child.stdout.take());
+        assert_eq!(ended(child).code, Some(1));
+        assert_eq!(rest(&server), numbers(20..500), "{arguments:?}");
+    };
+    std::thread::scope(|scope| CONSUMERS.map(|it| scope.spawn(move || consume(it))).map(drop));
+}
+
+#[test]
+fn ctrl_c_returns_what_a_slow_reader_has_not_read() {
+    let server = filled();
+    let mut child = start(&server, &["subscribe", "jobs", "--batch=100"]);
+    assert_eq!(line(&mut child), "0\n");
+    until("it is acknowledged", || figure(&server, "acks") == 1);
+    let kill = format!("kill -INT {}", child.id());
+    assert!(Command::new("sh").args(["-c", &kill]).status().expect("a shell").success());
+    assert!(child.wait().expect("it ends").success());
+    assert_eq!(rest(&server), numbers(1..500));
+}
+
+#[test]
+fn a_parent_may_read_only_after_the_end() {
+    for arguments in CONSUMERS {
+        let server = filled();
+        let mut child = start(&server, arguments);
+        assert!(child.wait().expect("it ends").success());
+        assert_eq!(ended(child).stdout, numbers(0..500));
+        assert_eq!(figure(&server, "acks"), 500);
+    }
+}
+
+#[test]
+fn an_idle_subscription_ends_with_its_reader() {
+    let server = served();
+    server.queue(&["put", "jobs", "only"]).well();
+    let mut child = start(&server, &["subscribe", "jobs"]);
+    assert_eq!(line(&mut child), "only\n");
+    drop(child.stdout.take());
+    until("it ends", || child.try_wait().expect("a child can be asked").is_some());
+    let finished = ended(child);
+    assert!(finished.code == Some(0) && finished.stderr.contains("1 message"), "{finished:?}");
+}
+
+#[test]
+fn a_subscription_with_a_slow_reader_continues_after_a_restart() {
+    let (folder, address) = (tempfile::tempdir().expect("a folder"), free_address());
+    let data = folder.path().join("data");
+    let flags = ["--shards=1", "--listen", &address, "--data", data.to_str().expect("text")];
+    let server = Server::start(&flags);
+    server.queue(&["declare", "jobs"]).well();
+    server.queue_with_input(&["put", "jobs"], numbers(0..50).as_bytes()).well();
+    let mut child = start(&server, &["subscribe", "jobs", "--batch=7"]);
+    let mut seen = std::collections::BTreeSet::from([line(&mut child)]);
+    until("it is acknowledged", || figure(&server, "acks") == 1);
+    server.signal("KILL");
+    drop(server);
+    let server = Server::start(&flags);
+    until("each message has come", || {
+        seen.insert(line(&mut child));
+        seen.len() == 50
+    });
+    drop(child.stdout.take());
+    ended(child);
+    assert_eq!(figure(&server, "dead_lettered"), 0);
+}
