@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use ringway_client::{Client, Message, Range, Taken};
-use ringway_command::failure::{Failure, Outcome};
+use ringway_client::{Client, Code, Error, Message, Range, Taken};
+use ringway_command::failure::Failure;
+use ringway_command::units::Span;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
 use rustix::io::ioctl_fionread;
@@ -20,17 +21,25 @@ use super::{counted, failure, print_with};
 /// A portion has one message for so many that were read quickly, and at least one.
 const READ_FOR_ONE: u64 = 1000;
 /// How long a reader may take to begin. Some programs read only after their child has ended.
-const BEGIN: Duration = Duration::from_secs(1);
-/// A reader that needs longer for a portion is slow. It is also the longest time between two looks.
-const SLOW: Duration = Duration::from_millis(10);
+const BEGIN: Duration = Duration::from_secs(5);
+/// A reader that needs longer for a portion is slow. On a busy host, fast ones also pause often.
+const SLOW: Duration = Duration::from_millis(100);
+/// The time between two looks at the pipe doubles from the first of these to the second.
 const FIRST_LOOK: Duration = Duration::from_micros(20);
+const LAST_LOOK: Duration = Duration::from_millis(5);
 
 /// Why not all messages of a delivery were acknowledged.
 pub enum Cut {
-    /// The output has ended or failed.
-    Output(Failure),
-    /// An acknowledgement has failed, or it came too late.
-    Lease(Failure),
+    /// The command cannot continue.
+    Fatal(Failure),
+    /// The lease has ended with the connection or the server. Its messages are delivered again.
+    Lost(Failure),
+}
+
+impl From<Cut> for Failure {
+    fn from((Cut::Fatal(failure) | Cut::Lost(failure)): Cut) -> Self {
+        failure
+    }
 }
 
 /// What became of the bytes that were written last.
@@ -51,9 +60,6 @@ pub struct Outlet {
     is_stalled: bool,
     /// Grows with each message that is read, and halves when the reader is slow.
     pace: u64,
-    extended: Instant,
-    /// Whether the last delivery had to wait for a slow reader.
-    pub was_slow: bool,
     /// Messages that have arrived.
     pub printed: u64,
     /// Messages that went back to the queue.
@@ -65,6 +71,19 @@ struct Progress<'t> {
     taken: &'t Taken,
     arrived: u32,
     acknowledged: u32,
+    extended: Instant,
+    release: Option<&'t mut dyn FnMut() -> u64>,
+}
+
+impl Progress<'_> {
+    fn lease(&self) -> Duration {
+        Duration::from_millis(self.taken.lease_ms.into())
+    }
+
+    /// Returns the further deliveries to the queue, once, and counts their messages.
+    fn release(&mut self) -> u64 {
+        self.release.take().map_or(0, |release| release())
+    }
 }
 
 impl Outlet {
@@ -77,8 +96,6 @@ impl Outlet {
             has_read: false,
             is_stalled: false,
             pace: 0,
-            extended: Instant::now(),
-            was_slow: false,
             printed: 0,
             back: 0,
         }
@@ -93,25 +110,47 @@ impl Outlet {
         self.is_pipe && reader_ends_within(Duration::ZERO)
     }
 
+    /// How many messages a subscription should have in advance. A slow reader gets one, so that
+    /// other consumers get the rest. The steps are large, because each one stays a delivery of its
+    /// own, with its own acknowledgement.
+    pub fn credit(&self) -> u32 {
+        match self.pace {
+            0..32 if self.waits() => 1,
+            32..1024 if self.waits() => 32,
+            _ => u32::MAX,
+        }
+    }
+
+    fn waits(&self) -> bool {
+        self.is_pipe && !self.is_stalled
+    }
+
     /// Prints the first `count` messages with `write`, and acknowledges those that have arrived.
     /// All others go back to the queue.
+    ///
+    /// `release` is called before that, or when the reader pauses for long. It has to pause a
+    /// subscription, return its further deliveries, and count their messages.
     pub fn deliver(
         &mut self,
         taken: &Taken,
         count: u32,
         write: impl Fn(&Message<'_>, &mut dyn Write) -> io::Result<()>,
+        release: &mut dyn FnMut() -> u64,
     ) -> Result<(), Cut> {
-        self.was_slow = false;
-        let mut progress = Progress { taken, arrived: 0, acknowledged: 0 };
+        let (extended, release) = (Instant::now(), Some(release as _));
+        let mut progress = Progress { taken, arrived: 0, acknowledged: 0, extended, release };
         let printed = self.print(&mut progress, count, write);
         self.printed += u64::from(progress.arrived);
-        self.back += u64::from(give_back(&self.client, taken, progress.arrived));
-        let acknowledged = self.acknowledge(&mut progress);
-        if matches!(printed, Err(Cut::Output(_))) && acknowledged.is_ok() && self.printed > 0 {
+        if progress.arrived < taken.count() {
+            self.back += progress.release();
+            self.back += u64::from(give_back(&self.client, taken, progress.arrived));
+        }
+        self.acknowledge(&mut progress)?;
+        if printed.is_err() && self.printed > 0 && self.is_closed() {
             let count = counted(self.printed);
             ringway_command::remark!("the output has ended; acknowledged before that: {count}");
         }
-        acknowledged.and(printed)
+        printed
     }
 
     fn print(
@@ -125,15 +164,15 @@ impl Outlet {
             if self.is_stalled && is_empty() {
                 (self.is_stalled, self.has_read) = (false, true);
             }
-            let waits = self.is_pipe && !self.is_stalled;
+            let waits = self.waits();
             let most = if waits { (self.pace / READ_FOR_ONE).max(1) } else { u64::MAX };
             let portion = most.min((count - progress.arrived).into()) as u32;
             let mut some = messages.by_ref().take(portion as usize);
             print_with(|stdout| some.try_for_each(|message| write(&message, stdout)))
-                .map_err(Cut::Output)?;
+                .map_err(Cut::Fatal)?;
             match if waits { self.wait(progress)? } else { Arrival::Done } {
                 Arrival::Done => progress.arrived += portion,
-                Arrival::ReaderHasEnded => return Err(Cut::Output(Failure::said())),
+                Arrival::ReaderHasEnded => return Err(Cut::Fatal(Failure::said())),
                 Arrival::Interrupted => break,
             }
             self.pace += u64::from(portion);
@@ -143,16 +182,18 @@ impl Outlet {
 
     /// Waits until the pipe is empty. Linux has no event for that.
     fn wait(&mut self, progress: &mut Progress<'_>) -> Result<Arrival, Cut> {
-        let lease = Duration::from_millis(progress.taken.lease_ms.into());
-        // Further deliveries of a subscription stay leased only while this one makes progress.
-        let patience = (lease / 2).min(if self.has_read { Duration::MAX } else { BEGIN });
         let (began, mut pause, mut is_slow) = (Instant::now(), FIRST_LOOK, false);
         loop {
-            if self.extended.elapsed() > lease / 3 {
-                self.extended = Instant::now();
+            if progress.extended.elapsed() > progress.lease() / 3 {
                 self.acknowledge(progress)?;
                 // If this fails, the next acknowledgement says so.
-                let _ = self.client.extend(progress.taken, lease);
+                let _ = self.client.extend(progress.taken, progress.lease());
+                progress.extended = Instant::now();
+            }
+            // Further deliveries stay leased only while messages before them are acknowledged.
+            if began.elapsed() > progress.lease() / 3 {
+                self.back += progress.release();
+                self.pace = 0;
             }
             let has_ended = !is_empty() && reader_ends_within(pause);
             if is_empty() {
@@ -162,15 +203,19 @@ impl Outlet {
                 return Ok(Arrival::Interrupted);
             } else if has_ended {
                 return Ok(Arrival::ReaderHasEnded);
-            } else if began.elapsed() > patience {
+            } else if !self.has_read && began.elapsed() > BEGIN {
+                ringway_command::remark!(
+                    "nobody has read the output for {}: messages are acknowledged unread",
+                    Span(BEGIN)
+                );
                 self.is_stalled = true;
                 return Ok(Arrival::Done);
             } else if !is_slow && began.elapsed() > SLOW {
-                (is_slow, self.was_slow, self.pace) = (true, true, self.pace / 2);
+                (is_slow, self.pace) = (true, self.pace / 2);
                 // A command that is killed now repeats nothing that was read.
                 self.acknowledge(progress)?;
             }
-            pause = (pause * 2).min(SLOW);
+            pause = (pause * 2).min(LAST_LOOK);
         }
     }
 
@@ -180,20 +225,35 @@ impl Outlet {
         if range.count == 0 {
             return Ok(());
         }
-        acknowledge(&self.client, progress.taken, range).map_err(Cut::Lease)
+        let is_late = progress.extended.elapsed() >= progress.lease();
+        let acknowledged = acknowledge(&self.client, progress.taken, range);
+        acknowledged.map_err(|cut| if is_late { Cut::Fatal(cut.into()) } else { cut })
     }
 }
 
 /// Acknowledges messages that were printed. Fails if their lease did not last until then.
-pub fn acknowledge(client: &Client, taken: &Taken, range: Range) -> Outcome {
-    if client.ack(taken, &[range]).map_err(failure)?.settled < range.count {
-        let all = counted(range.count.into());
-        return Err(Failure::failed(
-            format!("the lease ran out before all of {all} was acknowledged"),
+pub fn acknowledge(client: &Client, taken: &Taken, range: Range) -> Result<(), Cut> {
+    match client.ack(taken, &[range]) {
+        Ok(settlement) if settlement.settled == range.count => Ok(()),
+        Ok(_) => Err(Cut::Lost(Failure::failed(
+            format!(
+                "the lease ran out before all of {} was acknowledged",
+                counted(range.count.into())
+            ),
             "what was not will be delivered again: give --lease more time",
-        ));
+        ))),
+        Err(error) if is_outage(&error) => Err(Cut::Lost(failure(error))),
+        Err(error) => Err(Cut::Fatal(failure(error))),
     }
-    Ok(())
+}
+
+/// Whether the error is one of a server that restarts, or of a cluster that fails over.
+pub fn is_outage(error: &Error) -> bool {
+    match error {
+        Error::NotRingway { .. } | Error::Protocol(_) => false,
+        Error::Timeout { .. } => true,
+        _ => error.code().map_or(error.ends_connection(), |code| code == Code::Draining),
+    }
 }
 
 fn is_empty() -> bool {

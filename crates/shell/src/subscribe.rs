@@ -5,14 +5,14 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ringway_client::{Client, Code, Error, Message, SubscribeOptions, Subscription, Taken};
+use ringway_client::{Client, Error, Message, SubscribeOptions, Subscription, Taken};
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::units::{Size, Span, count, count_within};
 use ringway_command::{signals, terminal};
 use ringway_protocol::options::LEASE_MS_MAX;
 
 use super::finish::give_back;
-use super::outlet::{Cut, Outlet};
+use super::outlet::{Cut, Outlet, is_outage};
 use super::take::{payload_writer, say_dropped};
 use super::{Session, counted, document, failure};
 
@@ -30,12 +30,13 @@ Examples:
   ringway queue subscribe jobs --group audit --json a document a line
 
 A message is acknowledged when it is printed, or when the reader of a pipe has read it: \
-`| head -3` takes three. A reader that does not begin within a second, or pauses for half of the \
-lease, is not waited for until it has caught up. A reader that fails loses what it has read and \
-not done. `ringway work` acknowledges after the work.
+`| head -3` takes three. A reader that does not begin within five seconds is not waited for until \
+it has caught up. A reader that fails loses what it has read and not done. `ringway work` \
+acknowledges after the work.
 
-What was delivered and not printed comes back at once when it ends. Code 1: --wait was over before \
-any message came. With --json it is a document a message, or one error.";
+It waits through a restart of the server. What was delivered and not printed comes back at once \
+when it ends. Code 1: --wait was over before any message came, or the reader left messages. \
+With --json it is a document a message, or one error.";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -55,7 +56,7 @@ pub struct SubscribeArguments {
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
 
-    /// Most messages that are on their way or being printed
+    /// Most messages that are on their way or being printed; a slow reader of a pipe gets fewer
     #[arg(long, value_name = "N", default_value_t = CREDIT,
         value_parser = count_within::<u32>(1..=65_536))]
     credit: u32,
@@ -102,10 +103,13 @@ pub fn run(session: &mut Session, arguments: &SubscribeArguments) -> Outcome {
     };
     let Session { client, json, documented } = session;
     let json = *json;
-    let mut subscription = client.subscribe(queue, &options).map_err(failure)?;
     let mut outlet = Outlet::new(client, stop);
-    let outcome = print_all(&mut subscription, &mut outlet, (arguments, json), documented);
-    let ended = end(subscription);
+    let credit = options.messages.min(outlet.credit());
+    let first = SubscribeOptions { messages: credit, ..options };
+    let subscription = client.subscribe(queue, &first).map_err(failure)?;
+    let mut source = Source { subscription, options, credit };
+    let outcome = print_all(&mut source, &mut outlet, (arguments, json), documented);
+    let ended = source.end();
     outcome?;
     let (printed, back) = (outlet.printed, outlet.back + ended.map_err(failure)?);
     if !json {
@@ -122,75 +126,106 @@ pub fn run(session: &mut Session, arguments: &SubscribeArguments) -> Outcome {
     }
 }
 
-/// Ends a subscription. Messages that are on their way go back as not begun; returns how many.
-fn end(mut subscription: Subscription) -> Result<u64, Error> {
-    if subscription.id().is_none() {
-        return Ok(0);
+/// A subscription whose credit follows the reader.
+struct Source {
+    subscription: Subscription,
+    options: SubscribeOptions,
+    credit: u32,
+}
+
+impl Source {
+    fn set_credit(&mut self, wanted: u32) {
+        let credit = wanted.min(self.options.messages);
+        if std::mem::replace(&mut self.credit, credit) != credit {
+            // If the connection has ended, the client subscribes again with this credit.
+            let _ = self.subscription.credit(credit, self.options.bytes);
+        }
     }
-    subscription.credit(0, 0)?;
-    let mut back = 0;
-    while let Some(taken) = subscription.next(Duration::ZERO)? {
-        back += u64::from(give_back(subscription.client(), &taken, 0));
+
+    /// Pauses. Messages that are on their way go back as not begun; returns how many.
+    fn release(&mut self) -> u64 {
+        self.set_credit(0);
+        let mut back = 0;
+        while self.subscription.id().is_some()
+            && let Ok(Some(taken)) = self.subscription.next(Duration::ZERO)
+        {
+            back += u64::from(give_back(self.subscription.client(), &taken, 0));
+        }
+        back
     }
-    Ok(back + subscription.unsubscribe()?)
+
+    /// Unsubscribes, and returns how many messages went back.
+    fn end(mut self) -> Result<u64, Error> {
+        Ok(self.release() + self.subscription.unsubscribe()?)
+    }
 }
 
 /// Prints until there are enough, none come, the reader ends, or a signal comes.
 fn print_all(
-    subscription: &mut Subscription,
+    source: &mut Source,
     outlet: &mut Outlet,
     (arguments, json): (&SubscribeArguments, bool),
     documented: &Cell<bool>,
 ) -> Outcome {
-    let (mut last, mut is_absent, mut is_stale) = (Instant::now(), false, false);
+    let (mut last, mut outage, mut is_stale) = (Instant::now(), None::<Error>, false);
     let most = arguments.count.unwrap_or(u64::MAX);
-    let client = subscription.client().clone();
+    let client = source.subscription.client().clone();
     while outlet.printed < most && !outlet.is_interrupted() {
         let wait = arguments.wait.map(|wait| wait.0.saturating_sub(last.elapsed()));
         if wait.is_some_and(|wait| wait.is_zero()) {
-            break;
+            return outage.map_or(Ok(()), |error| Err(failure(error)));
         }
-        let taken = match subscription.next(wait.map_or(LOOK, |wait| wait.min(LOOK))) {
+        source.set_credit(outlet.credit());
+        let taken = match source.subscription.next(wait.map_or(LOOK, |wait| wait.min(LOOK))) {
             Ok(Some(taken)) => taken,
-            Ok(None) | Err(Error::Refused { code: Code::Draining, .. }) if outlet.is_closed() => {
-                break;
-            }
-            Ok(None) => continue,
-            Err(Error::Refused { code: Code::Draining, sentence }) => {
-                if !std::mem::replace(&mut is_absent, true) {
-                    ringway_command::remark!("waiting: {}", terminal::line(&sentence));
-                }
+            Err(error) if !is_outage(&error) => return Err(failure(error)),
+            _ if outlet.is_closed() => break,
+            Ok(None) => {
+                outage.take_if(|_| source.subscription.id().is_some());
                 continue;
             }
-            Err(error) => return Err(failure(error)),
+            Err(error) => {
+                if outage.is_none() {
+                    ringway_command::remark!("waiting: {}", terminal::line(&reason(&error)));
+                }
+                outage = Some(error);
+                std::thread::sleep(LOOK);
+                continue;
+            }
         };
-        is_absent = false;
+        outage = None;
         // Deliveries from before a lost lease are lost too, and come again.
-        if is_stale && client.extend(&taken, Duration::from_millis(taken.lease_ms.into())).is_err()
-        {
+        let lease = Duration::from_millis(taken.lease_ms.into());
+        if is_stale && client.extend(&taken, lease).is_err() {
             continue;
         }
-        is_stale = false;
         let count = u64::from(taken.count()).min(most - outlet.printed) as u32;
         documented.set(true);
+        let release = &mut || source.release();
         let delivered = if json {
-            outlet.deliver(&taken, count, document_writer(&client, &taken))
+            outlet.deliver(&taken, count, document_writer(&client, &taken), release)
         } else {
             say_dropped(&taken);
-            outlet.deliver(&taken, count, payload_writer(&client, &taken, arguments.raw))
+            outlet.deliver(&taken, count, payload_writer(&client, &taken, arguments.raw), release)
         };
+        is_stale = delivered.is_err();
         match delivered {
             Ok(()) => {}
-            // Behind a slow reader there is always a lease, and a restart of the server ends it.
-            Err(Cut::Lease(_)) if outlet.was_slow => {
-                ringway_command::remark!("a lease has ended: some messages are printed again");
-                is_stale = true;
+            Err(Cut::Lost(_)) => {
+                ringway_command::remark!("a lease has ended: some messages may be printed again");
             }
-            Err(Cut::Lease(failure) | Cut::Output(failure)) => return Err(failure),
+            Err(Cut::Fatal(failure)) => return Err(failure),
         }
         last = Instant::now();
     }
     Ok(())
+}
+
+fn reason(error: &Error) -> String {
+    match error {
+        Error::Refused { sentence, .. } => sentence.clone(),
+        _ => error.to_string(),
+    }
 }
 
 /// Returns a function that writes a message as a line of JSON.

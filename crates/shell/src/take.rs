@@ -12,7 +12,7 @@ use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::options::{LEASE_MS_MAX, WAIT_MS_MAX};
 
 use super::finish::give_back;
-use super::outlet::{Cut, Outlet, acknowledge};
+use super::outlet::{Outlet, acknowledge};
 use super::{Session, counted, document, failure, print_with};
 
 const EXAMPLES: &str = "\
@@ -121,8 +121,7 @@ fn take_and_ack(
             break;
         }
         let write = payload_writer(&session.client, &taken, arguments.raw);
-        let delivered = outlet.deliver(&taken, taken.count(), write);
-        delivered.map_err(|(Cut::Output(failure) | Cut::Lease(failure))| failure)?;
+        outlet.deliver(&taken, taken.count(), write, &mut || 0)?;
     }
     Ok(outlet.printed)
 }

@@ -1,6 +1,6 @@
 //! What `take --ack` and `subscribe` acknowledge when they print into a pipe.
 
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -43,6 +43,10 @@ fn line(child: &mut Child) -> String {
     String::from_utf8(bytes).expect("a number")
 }
 
+fn lines(child: &mut Child, count: usize) -> String {
+    (0..count).map(|_| line(child)).collect()
+}
+
 fn ended(child: Child) -> Finished {
     Finished::new(child.wait_with_output().expect("it ends"))
 }
@@ -78,43 +82,62 @@ fn head_takes_only_what_it_shows() {
 }
 
 #[test]
-fn a_slow_reader_outlasts_the_lease_and_loses_nothing_when_it_ends() {
+fn a_reader_outlasts_the_lease_and_loses_nothing_when_it_ends() {
     let consume = |arguments: &[&str]| {
         let server = filled();
-        let mut child = start(&server, &[arguments, &["--lease=8s"]].concat());
-        for number in 0..20 {
-            assert_eq!(line(&mut child), numbers(number..number + 1));
-            std::thread::sleep(Duration::from_millis(500));
-        }
-        until("what was read is acknowledged", || figure(&server, "acks") == 20);
+        let mut child = start(&server, &[arguments, &["--lease=6s"]].concat());
+        // After these, a subscription has many deliveries in advance.
+        assert_eq!(lines(&mut child, 200), numbers(0..200));
+        std::thread::sleep(Duration::from_secs(8));
+        assert_eq!(lines(&mut child, 200), numbers(200..400), "{arguments:?}");
+        until("what was read is acknowledged", || figure(&server, "acks") == 400);
         drop(child.stdout.take());
         assert_eq!(ended(child).code, Some(1));
-        assert_eq!(rest(&server), numbers(20..500), "{arguments:?}");
+        assert_eq!(rest(&server), numbers(400..500), "{arguments:?}");
     };
     std::thread::scope(|scope| CONSUMERS.map(|it| scope.spawn(move || consume(it))).map(drop));
+}
+
+#[test]
+fn a_slow_reader_leaves_the_backlog_to_others() {
+    let server = filled();
+    let mut child = start(&server, &["subscribe", "jobs"]);
+    assert_eq!(line(&mut child), "0\n");
+    until("it has the next", || figure(&server, "acks") == 1 && figure(&server, "leased") > 0);
+    assert_eq!(rest(&server), numbers(2..500));
+    assert_eq!(line(&mut child), "1\n");
+    drop(child.stdout.take());
+    assert_eq!(ended(child).code, Some(0));
 }
 
 #[test]
 fn ctrl_c_returns_what_a_slow_reader_has_not_read() {
     let server = filled();
     let mut child = start(&server, &["subscribe", "jobs", "--batch=100"]);
-    assert_eq!(line(&mut child), "0\n");
-    until("it is acknowledged", || figure(&server, "acks") == 1);
+    assert_eq!(lines(&mut child, 100), numbers(0..100));
+    until("they are acknowledged", || figure(&server, "acks") == 100);
     let kill = format!("kill -INT {}", child.id());
     assert!(Command::new("sh").args(["-c", &kill]).status().expect("a shell").success());
     assert!(child.wait().expect("it ends").success());
-    assert_eq!(rest(&server), numbers(1..500));
+    // Each message that was delivered and not acknowledged has come back once.
+    let back = figure(&server, "takes") - 100;
+    let said = ended(child).stderr;
+    assert!(back == 0 || said.contains(&format!("; {back} message")), "{back}: {said}");
+    assert!(back <= 400, "{back}");
+    assert_eq!(rest(&server), numbers(100..500));
 }
 
 #[test]
 fn a_parent_may_read_only_after_the_end() {
-    for arguments in CONSUMERS {
+    let consume = |arguments: &[&str]| {
         let server = filled();
         let mut child = start(&server, arguments);
         assert!(child.wait().expect("it ends").success());
-        assert_eq!(ended(child).stdout, numbers(0..500));
-        assert_eq!(figure(&server, "acks"), 500);
-    }
+        let finished = ended(child);
+        assert!(finished.stderr.contains("acknowledged unread"), "{finished:?}");
+        assert_eq!((finished.stdout, figure(&server, "acks")), (numbers(0..500), 500));
+    };
+    std::thread::scope(|scope| CONSUMERS.map(|it| scope.spawn(move || consume(it))).map(drop));
 }
 
 #[test]
@@ -130,7 +153,7 @@ fn an_idle_subscription_ends_with_its_reader() {
 }
 
 #[test]
-fn a_subscription_with_a_slow_reader_continues_after_a_restart() {
+fn a_subscription_continues_after_restarts_with_a_slow_reader_and_while_idle() {
     let (folder, address) = (tempfile::tempdir().expect("a folder"), free_address());
     let data = folder.path().join("data");
     let flags = ["--shards=1", "--listen", &address, "--data", data.to_str().expect("text")];
@@ -147,7 +170,15 @@ fn a_subscription_with_a_slow_reader_continues_after_a_restart() {
         seen.insert(line(&mut child));
         seen.len() == 50
     });
-    drop(child.stdout.take());
-    ended(child);
-    assert_eq!(figure(&server, "dead_lettered"), 0);
+    let mut stdout = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
+    let reader = std::thread::spawn(move || stdout.any(|line| line.is_ok_and(|it| it == "late")));
+    until("it is idle", || figure(&server, "ready") + figure(&server, "leased") == 0);
+    server.signal("TERM");
+    server.ended();
+    let mut said = BufReader::new(child.stderr.take().expect("stderr is piped")).lines();
+    assert!(said.any(|line| line.is_ok_and(|it| it.starts_with("waiting: "))));
+    let server = Server::start(&flags);
+    server.queue(&["put", "jobs", "late"]).well();
+    assert!(reader.join().expect("it reads"));
+    assert!(child.wait().expect("it ends").success());
 }
