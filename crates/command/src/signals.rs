@@ -6,7 +6,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -37,18 +37,24 @@ pub fn interrupted() -> io::Result<Arc<AtomicBool>> {
 /// Like [`interrupted`], but the end of the terminal raises the flag too, and signals that arrive
 /// together count as one: `timeout` signals its child, and then the child's process group.
 pub fn interrupted_or_hung_up() -> io::Result<Arc<AtomicBool>> {
-    const TOGETHER: Duration = Duration::from_millis(200);
     let (asked, is_later) = (deferred()?, Arc::new(AtomicBool::new(false)));
     for signal in ENDING {
         flag::register_conditional_shutdown(signal, 1, Arc::clone(&is_later))?;
     }
+    raise_after_first(is_later)?;
+    Ok(asked)
+}
+
+/// Raises a flag when the first signal, and those that came together with it, have passed.
+fn raise_after_first(flag: Arc<AtomicBool>) -> io::Result<()> {
+    const TOGETHER: Duration = Duration::from_millis(200);
     let mut signals = Signals::new(ENDING)?;
     thread::Builder::new().spawn(move || {
         signals.forever().next();
         thread::sleep(TOGETHER);
-        is_later.store(true, Ordering::Relaxed);
+        flag.store(true, Ordering::SeqCst);
     })?;
-    Ok(asked)
+    Ok(())
 }
 
 /// A flag that these signals and the end of the terminal raise. None of them ends the program,
@@ -59,6 +65,40 @@ pub fn deferred() -> io::Result<Arc<AtomicBool>> {
         flag::register(signal, Arc::clone(&asked))?;
     }
     Ok(asked)
+}
+
+/// Lets SIGTERM and Ctrl-C end the program as usual, but only after it has put its work back.
+pub struct Postponed {
+    /// Is raised by a signal that waits. A later one ends the program at once.
+    pub asked: Arc<AtomicBool>,
+    is_free: Arc<AtomicBool>,
+    signal: Arc<AtomicUsize>,
+}
+
+impl Postponed {
+    /// Catches the signals from here on.
+    pub fn catch() -> io::Result<Self> {
+        let is_free = Arc::new(AtomicBool::new(true));
+        let caught = Self { asked: Arc::default(), is_free, signal: Arc::default() };
+        for signal in ENDING {
+            flag::register_conditional_default(signal, Arc::clone(&caught.is_free))?;
+            flag::register_usize(signal, Arc::clone(&caught.signal), signal as usize)?;
+            flag::register(signal, Arc::clone(&caught.asked))?;
+        }
+        raise_after_first(Arc::clone(&caught.is_free))?;
+        Ok(caught)
+    }
+
+    /// Calls `work`, which has to watch `asked`. A signal ends the program when it has returned.
+    pub fn during<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.is_free.store(false, Ordering::SeqCst);
+        let result = work();
+        self.is_free.store(true, Ordering::SeqCst);
+        if self.asked.load(Ordering::SeqCst) {
+            let _ = low_level::emulate_default_handler(self.signal.load(Ordering::SeqCst) as i32);
+        }
+        result
+    }
 }
 
 /// Returns true under `nohup`.

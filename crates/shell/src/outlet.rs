@@ -3,6 +3,7 @@
 //! What is in a pipe is lost when its reader ends, and a reader such as `head` discards what it has
 //! read ahead. So a pipe gets small portions, and each is acknowledged only after it was read.
 
+use std::fs;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,8 +21,11 @@ use super::{counted, failure, print_with};
 
 /// A portion has one message for so many that were read quickly, and at least one.
 const READ_FOR_ONE: u64 = 1000;
-/// How long a reader may take to begin. Some programs read only after their child has ended.
+/// How long a reader outside a pipeline may take to begin. Some programs read only after their
+/// child has ended.
 const BEGIN: Duration = Duration::from_secs(5);
+/// The longest time between two extensions of a lease. After a restart, a server waits only 5 s.
+const EXTEND_EVERY: Duration = Duration::from_secs(2);
 /// A reader that needs longer for a portion is slow. On a busy host, fast ones also pause often.
 const SLOW: Duration = Duration::from_millis(100);
 /// The time between two looks at the pipe doubles from the first of these to the second.
@@ -55,7 +59,8 @@ pub struct Outlet {
     /// Is raised when the command is told to end.
     stop: Arc<AtomicBool>,
     is_pipe: bool,
-    has_read: bool,
+    /// Whether the reader has begun, or is sure to begin.
+    is_read: bool,
     /// Whether the reader was waited for in vain. The pipe is then filled like a file.
     is_stalled: bool,
     /// Grows with each message that is read, and halves when the reader is slow.
@@ -93,7 +98,7 @@ impl Outlet {
             client: client.clone(),
             stop,
             is_pipe: kind == Ok(FileType::Fifo),
-            has_read: false,
+            is_read: false,
             is_stalled: false,
             pace: 0,
             printed: 0,
@@ -162,7 +167,7 @@ impl Outlet {
         let mut messages = progress.taken.messages();
         while progress.arrived < count && !self.is_interrupted() {
             if self.is_stalled && is_empty() {
-                (self.is_stalled, self.has_read) = (false, true);
+                (self.is_stalled, self.is_read) = (false, true);
             }
             let waits = self.waits();
             let most = if waits { (self.pace / READ_FOR_ONE).max(1) } else { u64::MAX };
@@ -184,7 +189,7 @@ impl Outlet {
     fn wait(&mut self, progress: &mut Progress<'_>) -> Result<Arrival, Cut> {
         let (began, mut pause, mut is_slow) = (Instant::now(), FIRST_LOOK, false);
         loop {
-            if progress.extended.elapsed() > progress.lease() / 3 {
+            if progress.extended.elapsed() > EXTEND_EVERY.min(progress.lease() / 3) {
                 self.acknowledge(progress)?;
                 // If this fails, the next acknowledgement says so.
                 let _ = self.client.extend(progress.taken, progress.lease());
@@ -197,13 +202,17 @@ impl Outlet {
             }
             let has_ended = !is_empty() && reader_ends_within(pause);
             if is_empty() {
-                self.has_read = true;
+                self.is_read = true;
                 return Ok(Arrival::Done);
             } else if self.is_interrupted() {
                 return Ok(Arrival::Interrupted);
             } else if has_ended {
                 return Ok(Arrival::ReaderHasEnded);
-            } else if !self.has_read && began.elapsed() > BEGIN {
+            } else if !self.is_read && began.elapsed() > BEGIN {
+                self.is_read = is_in_pipeline();
+                if self.is_read {
+                    continue;
+                }
                 ringway_command::remark!(
                     "nobody has read the output for {}: messages are acknowledged unread",
                     Span(BEGIN)
@@ -254,6 +263,13 @@ pub fn is_outage(error: &Error) -> bool {
         Error::Timeout { .. } => true,
         _ => error.code().map_or(error.ends_connection(), |code| code == Code::Draining),
     }
+}
+
+/// Whether stdout is the stdin of a process that this user can see.
+fn is_in_pipeline() -> bool {
+    let Ok(pipe) = fs::read_link("/proc/self/fd/1") else { return false };
+    let mut processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    processes.any(|process| fs::read_link(process.path().join("fd/0")).is_ok_and(|it| it == pipe))
 }
 
 fn is_empty() -> bool {

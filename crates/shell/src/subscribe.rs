@@ -30,9 +30,8 @@ Examples:
   ringway queue subscribe jobs --group audit --json a document a line
 
 A message is acknowledged when it is printed, or when the reader of a pipe has read it: \
-`| head -3` takes three. A reader that does not begin within five seconds is not waited for until \
-it has caught up. A reader that fails loses what it has read and not done. `ringway work` \
-acknowledges after the work.
+`| head -3` takes three. A reader that fails loses what it has read and not done; `ringway work` \
+acknowledges after the work. docs/rules.md#pipes has the other limits.
 
 It waits through a restart of the server. What was delivered and not printed comes back at once \
 when it ends. Code 1: --wait was over before any message came, or the reader left messages. \
@@ -88,7 +87,7 @@ pub struct SubscribeArguments {
 pub fn run(session: &mut Session, arguments: &SubscribeArguments) -> Outcome {
     let queue = session.open(&arguments.name)?;
     let group = session.group(queue, arguments.group.as_deref())?;
-    let stop = signals::interrupted().map_err(|error| {
+    let stop = signals::interrupted_or_hung_up().map_err(|error| {
         Failure::failed(format!("signals cannot be caught: {error}"), "use take --ack")
     })?;
     // No more is asked for than will be printed, so that nothing is delivered in vain.

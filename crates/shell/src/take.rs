@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 use std::io::{self, Write};
-use std::sync::Arc;
 
 use clap::Args;
 use ringway_client::{Client, GroupId, Message, QueueId, TakeOptions, Taken};
 use ringway_command::failure::{Failure, Outcome};
+use ringway_command::signals::Postponed;
 use ringway_command::units::{Span, count_within};
 use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::options::{LEASE_MS_MAX, WAIT_MS_MAX};
@@ -113,7 +113,10 @@ fn take_and_ack(
     from: (QueueId, GroupId),
     arguments: &TakeArguments,
 ) -> Result<u64, Failure> {
-    let mut outlet = Outlet::new(&session.client, Arc::default());
+    let signals = Postponed::catch().map_err(|error| {
+        Failure::failed(format!("signals cannot be caught: {error}"), "take without --ack")
+    })?;
+    let mut outlet = Outlet::new(&session.client, signals.asked.clone());
     while outlet.printed < arguments.count {
         let taken = take(session, from, arguments, arguments.count - outlet.printed)?;
         say_dropped(&taken);
@@ -121,7 +124,7 @@ fn take_and_ack(
             break;
         }
         let write = payload_writer(&session.client, &taken, arguments.raw);
-        outlet.deliver(&taken, taken.count(), write, &mut || 0)?;
+        signals.during(|| outlet.deliver(&taken, taken.count(), write, &mut || 0))?;
     }
     Ok(outlet.printed)
 }

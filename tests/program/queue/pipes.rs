@@ -1,12 +1,13 @@
 //! What `take --ack` and `subscribe` acknowledge when they print into a pipe.
 
 use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, Command, Stdio};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use super::{json, served};
 use crate::command::{Finished, Server, free_address, ringway};
-use crate::waiting::until;
+use crate::waiting::{found, until};
 
 const CONSUMERS: [&[&str]; 3] = [
     &["take", "jobs", "--ack", "--count=500"],
@@ -51,6 +52,12 @@ fn ended(child: Child) -> Finished {
     Finished::new(child.wait_with_output().expect("it ends"))
 }
 
+fn signalled(child: &mut Child, signal: &str) -> ExitStatus {
+    let kill = format!("kill -{signal} {}", child.id());
+    assert!(Command::new("sh").args(["-c", &kill]).status().expect("a shell").success());
+    found("it ends", || child.try_wait().expect("a child can be asked"))
+}
+
 fn figure(server: &Server, name: &str) -> u64 {
     let figures = json(&server.queue(&["stat", "jobs", "--json"]).well());
     figures[name].as_u64().expect("a figure")
@@ -65,11 +72,11 @@ fn rest(server: &Server) -> String {
 }
 
 #[test]
-fn head_takes_only_what_it_shows() {
-    for arguments in CONSUMERS {
+fn head_takes_only_what_it_shows_even_if_it_begins_late() {
+    let consume = |arguments: &[&str], reader: &str| {
         let server = filled();
-        let mut head = Command::new("head");
-        head.arg("-3").stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut head = Command::new("sh");
+        head.args(["-c", reader]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut head = head.spawn().expect("it starts");
         let mut command = ringway();
         command.args(["queue", "--address", &server.address]).args(arguments);
@@ -78,6 +85,11 @@ fn head_takes_only_what_it_shows() {
         assert_eq!(ended(head).stdout, numbers(0..3));
         assert!(finished.stderr.contains("before that: 3 messages"), "{finished:?}");
         assert_eq!(rest(&server), numbers(3..500), "{arguments:?}");
+    };
+    for reader in ["head -3", "sleep 7; head -3"] {
+        std::thread::scope(|scope| {
+            CONSUMERS.map(|it| scope.spawn(move || consume(it, reader))).map(drop)
+        });
     }
 }
 
@@ -116,15 +128,27 @@ fn ctrl_c_returns_what_a_slow_reader_has_not_read() {
     let mut child = start(&server, &["subscribe", "jobs", "--batch=100"]);
     assert_eq!(lines(&mut child, 100), numbers(0..100));
     until("they are acknowledged", || figure(&server, "acks") == 100);
-    let kill = format!("kill -INT {}", child.id());
-    assert!(Command::new("sh").args(["-c", &kill]).status().expect("a shell").success());
-    assert!(child.wait().expect("it ends").success());
+    assert!(signalled(&mut child, "INT").success());
     // Each message that was delivered and not acknowledged has come back once.
     let back = figure(&server, "takes") - 100;
     let said = ended(child).stderr;
     assert!(back == 0 || said.contains(&format!("; {back} message")), "{back}: {said}");
     assert!(back <= 400, "{back}");
     assert_eq!(rest(&server), numbers(100..500));
+}
+
+#[test]
+fn a_signal_ends_a_take_after_it_has_returned_what_was_not_read() {
+    let server = filled();
+    let mut child = start(&server, CONSUMERS[0]);
+    assert_eq!(lines(&mut child, 5), numbers(0..5));
+    until("they are acknowledged", || figure(&server, "acks") == 5);
+    assert_eq!(signalled(&mut child, "TERM").signal(), Some(15));
+    assert_eq!(rest(&server), numbers(5..500));
+
+    let mut child = start(&server, &["take", "jobs", "--ack", "--wait=1m"]);
+    until("it waits", || figure(&server, "waiting_takes") == 1);
+    assert_eq!(signalled(&mut child, "INT").signal(), Some(2));
 }
 
 #[test]

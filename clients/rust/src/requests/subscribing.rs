@@ -199,6 +199,11 @@ impl<L: Link> Subscribed<L> {
         self.keep_pace();
         let mut looked = false;
         loop {
+            // A subscription cannot begin without credit, so a paused one waits until it gets some.
+            if matches!(self.home, Attachment::Detached) && self.subscribe.messages == 0 {
+                L::sleep(Deadline::at(until).left()).await;
+                return Ok(None);
+            }
             let Attachment::Active(ActiveSubscription { link, ticket, .. }) = &self.home else {
                 match self.attach(until).await {
                     Ok(true) => {}

@@ -117,6 +117,24 @@ fn an_old_id_works_after_the_name_was_declared_or_opened_again() {
 }
 
 #[test]
+fn a_paused_subscription_stays_paused_through_a_restart() {
+    let plane = start(None, false);
+    let client = connect(&plane);
+    let queue = client.declare("orders", None).unwrap();
+    let mut subscription = client.subscribe(queue, &SubscribeOptions::default()).unwrap();
+    subscription.credit(0, 0).unwrap();
+    let _plane = restart(plane);
+    succeeds("the client has connected again", PATIENCE, || client.put(queue, &["new"]));
+    succeeds("the subscription has noticed", PATIENCE, || {
+        assert!(subscription.next(Duration::from_millis(50)).unwrap().is_none());
+        subscription.id().map_or(Ok(()), |_| Err("it has an id"))
+    });
+    assert!(subscription.next(Duration::from_millis(50)).unwrap().is_none());
+    subscription.credit(1, 0).unwrap();
+    assert_eq!(texts(&subscription.next(PATIENCE).unwrap().expect("it was put")), ["new"]);
+}
+
+#[test]
 fn a_waiting_take_and_a_subscription_go_on_after_a_restart() {
     let plane = start(None, false);
     let client = connect(&plane);
