@@ -7,6 +7,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use ringway_client::{Client, Code, Error, Message, Range, Taken};
@@ -26,6 +27,8 @@ const READ_FOR_ONE: u64 = 1000;
 const BEGIN: Duration = Duration::from_secs(5);
 /// The longest time between two extensions of a lease. After a restart, a server waits only 5 s.
 const EXTEND_EVERY: Duration = Duration::from_secs(2);
+/// How long a command may return its messages after it was told to end.
+const ENDS_WITHIN: Duration = Duration::from_secs(5);
 /// A reader that needs longer for a portion is slow. On a busy host, fast ones also pause often.
 const SLOW: Duration = Duration::from_millis(100);
 /// The time between two looks at the pipe doubles from the first of these to the second.
@@ -93,6 +96,7 @@ impl Progress<'_> {
 
 impl Outlet {
     pub fn new(client: &Client, stop: Arc<AtomicBool>) -> Self {
+        end_soon_after(Arc::clone(&stop));
         let kind = fstat(io::stdout()).map(|stat| FileType::from_raw_mode(stat.st_mode));
         Self {
             client: client.clone(),
@@ -241,7 +245,7 @@ impl Outlet {
 }
 
 /// Acknowledges messages that were printed. Fails if their lease did not last until then.
-pub fn acknowledge(client: &Client, taken: &Taken, range: Range) -> Result<(), Cut> {
+fn acknowledge(client: &Client, taken: &Taken, range: Range) -> Result<(), Cut> {
     match client.ack(taken, &[range]) {
         Ok(settlement) if settlement.settled == range.count => Ok(()),
         Ok(_) => Err(Cut::Lost(Failure::failed(
@@ -263,6 +267,23 @@ pub fn is_outage(error: &Error) -> bool {
         Error::Timeout { .. } => true,
         _ => error.code().map_or(error.ends_connection(), |code| code == Code::Draining),
     }
+}
+
+/// Ends the program some time after the flag is raised. The client would wait much longer for a
+/// server that is down.
+fn end_soon_after(stop: Arc<AtomicBool>) {
+    // Without this thread, a second signal ends the program.
+    let _ = thread::Builder::new().spawn(move || {
+        while !stop.load(Ordering::Relaxed) {
+            thread::sleep(SLOW);
+        }
+        thread::sleep(ENDS_WITHIN);
+        ringway_command::remark!(
+            "ringway: the server or the reader does not answer; \
+             messages that are not acknowledged will be delivered again"
+        );
+        std::process::exit(1);
+    });
 }
 
 /// Whether stdout is the stdin of a process that this user can see.

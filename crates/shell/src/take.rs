@@ -7,12 +7,13 @@ use clap::Args;
 use ringway_client::{Client, GroupId, Message, QueueId, TakeOptions, Taken};
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::signals::Postponed;
+use ringway_command::terminal;
 use ringway_command::units::{Span, count_within};
 use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::options::{LEASE_MS_MAX, WAIT_MS_MAX};
 
 use super::finish::give_back;
-use super::outlet::{Outlet, acknowledge};
+use super::outlet::Outlet;
 use super::{Session, counted, document, failure, print_with};
 
 const EXAMPLES: &str = "\
@@ -70,10 +71,10 @@ pub fn run(session: &mut Session, arguments: &TakeArguments) -> Outcome {
         ));
     }
     let from = (queue, session.group(queue, arguments.group.as_deref())?);
-    let taken = if arguments.ack && !session.json {
+    let taken = if arguments.ack {
         take_and_ack(session, from, arguments)?
     } else {
-        take_once(session, from, arguments)?
+        lease(session, from, arguments)?
     };
     if taken == 0 {
         ringway_command::remark!("no message in {} within {}", arguments.name, arguments.wait);
@@ -82,8 +83,8 @@ pub fn run(session: &mut Session, arguments: &TakeArguments) -> Outcome {
     Ok(())
 }
 
-/// One take. Without `--ack` its lease is named, so that `ringway queue ack` can settle it.
-fn take_once(
+/// One take; its lease is named, so that `ringway queue ack` can settle it.
+fn lease(
     session: &mut Session,
     from: (QueueId, GroupId),
     arguments: &TakeArguments,
@@ -91,9 +92,7 @@ fn take_once(
     let taken = take(session, from, arguments, arguments.count)?;
     print_taken(session, &taken, arguments)
         .inspect_err(|_| _ = give_back(&session.client, &taken, 0))?;
-    if !taken.is_empty() && arguments.ack {
-        acknowledge(&session.client, &taken, taken.all())?;
-    } else if !taken.is_empty() && !session.json {
+    if !taken.is_empty() && !session.json {
         ringway_command::remark!(
             "lease {lease} on {messages} for {time}; \
              when done: ringway queue ack {name} {lease} 0-{last}",
@@ -119,10 +118,16 @@ fn take_and_ack(
     let mut outlet = Outlet::new(&session.client, signals.asked.clone());
     while outlet.printed < arguments.count {
         let taken = take(session, from, arguments, arguments.count - outlet.printed)?;
-        say_dropped(&taken);
         if taken.is_empty() {
+            print_taken(session, &taken, arguments)?;
             break;
         }
+        if session.json {
+            let write = document_writer(session, &taken, &arguments.name);
+            signals.during(|| outlet.deliver(&taken, taken.count(), write, &mut || 0))?;
+            break; // one document
+        }
+        say_dropped(&taken);
         let write = payload_writer(&session.client, &taken, arguments.raw);
         signals.during(|| outlet.deliver(&taken, taken.count(), write, &mut || 0))?;
     }
@@ -163,6 +168,24 @@ fn print_taken(session: &Session, taken: &Taken, arguments: &TakeArguments) -> O
     say_dropped(taken);
     let write = payload_writer(&session.client, taken, arguments.raw);
     print_with(|stdout| taken.messages().try_for_each(|message| write(&message, stdout)))
+}
+
+/// Returns a function that writes the document of a whole delivery in place of its first message.
+fn document_writer(
+    session: &Session,
+    taken: &Taken,
+    queue: &str,
+) -> impl Fn(&Message<'_>, &mut dyn Write) -> io::Result<()> {
+    move |message, stdout| {
+        if message.index > 0 {
+            return Ok(());
+        }
+        let bodies = taken.messages().map(|it| session.client.body(taken, &it).map(Cow::Owned));
+        let bodies = bodies.collect::<Result<Vec<_>, _>>().map_err(io::Error::other)?;
+        let document = document::delivery(taken, &bodies, queue);
+        session.documented.set(true);
+        stdout.write_all(terminal::json(format_args!("{document:#}\n")).as_bytes())
+    }
 }
 
 /// Returns a function that writes a payload as it comes, with a newline after it or as it is.

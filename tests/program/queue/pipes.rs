@@ -152,6 +152,31 @@ fn a_signal_ends_a_take_after_it_has_returned_what_was_not_read() {
 }
 
 #[test]
+fn a_signal_ends_a_consumer_whose_server_is_down() {
+    let consume = |arguments: &[&str]| {
+        let server = filled();
+        let mut child = start(&server, arguments);
+        assert_eq!(line(&mut child), "0\n");
+        until("it has the next", || figure(&server, "acks") == 1 && figure(&server, "leased") > 0);
+        server.suspend();
+        assert_eq!(signalled(&mut child, "INT").code(), Some(1));
+        let finished = ended(child);
+        assert!(finished.stderr.contains("does not answer"), "{finished:?}");
+    };
+    std::thread::scope(|scope| CONSUMERS.map(|it| scope.spawn(move || consume(it))).map(drop));
+}
+
+#[test]
+fn a_document_that_is_not_read_to_its_end_is_not_acknowledged() {
+    let server = filled();
+    let mut child = start(&server, &["take", "jobs", "--ack", "--count=20", "--json"]);
+    assert_eq!(line(&mut child), "{\n");
+    drop(child.stdout.take());
+    assert_eq!(ended(child).code, Some(1));
+    assert_eq!(rest(&server), numbers(0..500));
+}
+
+#[test]
 fn a_parent_may_read_only_after_the_end() {
     let consume = |arguments: &[&str]| {
         let server = filled();
