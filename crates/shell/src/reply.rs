@@ -108,9 +108,9 @@ fn answer(client: &Client, taken: &Taken, arguments: &ReplyArguments) -> Result<
     }
     let made = match (&arguments.answer, &arguments.exec) {
         (Some(answer), _) => Ok(Ok(answer.as_bytes().to_vec())),
-        (None, Some(command)) => {
-            payloads(client, taken).and_then(|input| make(command, &input[0], arguments.raw))
-        }
+        (None, Some(command)) => payloads(client, taken)
+            .map_err(failure)
+            .and_then(|input| make(command, &input[0], arguments.raw)),
         (None, None) => unreachable!("clap asks for one of them"),
     };
     let answer = match made.inspect_err(|_| _ = give_back(client, taken, 0))? {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use clap::Args;
-use ringway_client::{Client, GroupId, Message, QueueId, TakeOptions, Taken};
+use ringway_client::{Client, Error, GroupId, Message, QueueId, TakeOptions, Taken};
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::signals::Postponed;
 use ringway_command::terminal;
@@ -162,7 +162,7 @@ pub fn say_dropped(taken: &Taken) {
 
 fn print_taken(session: &Session, taken: &Taken, arguments: &TakeArguments) -> Outcome {
     if session.json {
-        let payloads = payloads(&session.client, taken)?;
+        let payloads = payloads(&session.client, taken).map_err(failure)?;
         return session.document(&document::delivery(taken, &payloads, &arguments.name));
     }
     say_dropped(taken);
@@ -180,9 +180,8 @@ fn document_writer(
         if message.index > 0 {
             return Ok(());
         }
-        let bodies = taken.messages().map(|it| session.client.body(taken, &it).map(Cow::Owned));
-        let bodies = bodies.collect::<Result<Vec<_>, _>>().map_err(io::Error::other)?;
-        let document = document::delivery(taken, &bodies, queue);
+        let payloads = payloads(&session.client, taken).map_err(io::Error::other)?;
+        let document = document::delivery(taken, &payloads, queue);
         session.documented.set(true);
         stdout.write_all(terminal::json(format_args!("{document:#}\n")).as_bytes())
     }
@@ -204,10 +203,10 @@ pub fn payload_writer(
 }
 
 /// The payloads of a delivery as a whole: those over 64 KiB are fetched.
-pub fn payloads<'t>(client: &Client, taken: &'t Taken) -> Result<Vec<Cow<'t, [u8]>>, Failure> {
+pub fn payloads<'t>(client: &Client, taken: &'t Taken) -> Result<Vec<Cow<'t, [u8]>>, Error> {
     let whole = |message: Message<'t>| match message.record.blob() {
         None => Ok(Cow::Borrowed(message.record.payload)),
-        Some(_) => client.body(taken, &message).map(Cow::Owned).map_err(failure),
+        Some(_) => client.body(taken, &message).map(Cow::Owned),
     };
     taken.messages().map(whole).collect()
 }
