@@ -63,6 +63,7 @@ def put() -> None:
 def produce() -> None:
     with ringway.connect() as client:
         queue = client.declare(STEP["queue"], deliveries_max=STEP["deliveries_max"])
+        note("declared", STEP["put"])
         while not os.path.exists("open"):
             time.sleep(0.02)
         queue.put(json.dumps({"task": STEP["task"], "args": STEP["args"]}), id=STEP["put"])

@@ -39,6 +39,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let options = |deliveries_max| QueueOptions { deliveries_max, ..QueueOptions::default() };
     queue.declare(step.deliveries_max.map(options))?;
     if step.deliveries_max.is_some() {
+        note("declared", step.put.as_deref().unwrap_or_default())?;
         wait_until(is_open);
     }
     if let Some(name) = &step.rename {

@@ -91,6 +91,8 @@ class Stage:
     def produce(self, step: Step) -> None:
         call = {"put": step["produce"], "task": "run", "args": [step["produce"], step["does"]]}
         self.pools[step["produce"]] = self.launch(self.producer, call | step), step
+        # The server has the options before the call has returned: a restart would break into it.
+        self.wait_until(lambda: step["produce"] in self.lines("declared"), lambda: "not declared")
 
     def deliveries_max(self, step: Step) -> None:
         def found() -> int | None:

@@ -51,7 +51,7 @@ func (s *step) run() error {
 	}
 	q, err := client.Declare(ctx, s.Queue, options...)
 	if err == nil && s.DeliveriesMax > 0 {
-		err = do(ctx, "wait")
+		err = errors.Join(note("declared", s.Put), do(ctx, "wait"))
 	}
 	if err != nil {
 		return err
@@ -63,9 +63,16 @@ func (s *step) run() error {
 	if err != nil {
 		return err
 	}
-	_, err = q.Put(ctx, payload, ringway.JobID(s.Put), ringway.Task(s.Task), ringway.Key(s.Key),
-		ringway.Priority(s.Priority), ringway.AttemptsMax(s.Attempts),
-		ringway.Timeout(s.TimeoutMS*time.Millisecond), ringway.OnFailure(s.OnFailure))
+	put := func() error {
+		_, err := q.Put(ctx, payload, ringway.JobID(s.Put), ringway.Task(s.Task), ringway.Key(s.Key),
+			ringway.Priority(s.Priority), ringway.AttemptsMax(s.Attempts),
+			ringway.Timeout(s.TimeoutMS*time.Millisecond), ringway.OnFailure(s.OnFailure))
+		return err
+	}
+	// A producer that has just thawed may send before it sees that its server was killed.
+	if err = put(); s.DeliveriesMax > 0 && errors.Is(err, ringway.ErrOutcomeUnknown) {
+		return put()
+	}
 	return err
 }
 
