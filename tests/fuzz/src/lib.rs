@@ -60,9 +60,10 @@ fn bounded<T>(bytes_max: usize, decode: impl FnOnce() -> T) -> T {
 }
 
 /// Bytes that decoding a reply may allocate. Entries of listings and addresses of shards become
-/// values, which are larger than their encoding, and growing a list doubles its memory.
+/// values, which are larger than their encoding, and growing a list doubles its memory. A welcome
+/// has three lists of up to 256 addresses, and an empty address is one byte on the wire.
 fn reply_bytes_max(body: &[u8]) -> usize {
-    8 * body.len() + (16 << 10)
+    8 * body.len() + 3 * 2 * size_of::<[String; 256]>()
 }
 
 #[cfg(test)]
