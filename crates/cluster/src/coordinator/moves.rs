@@ -1,6 +1,7 @@
 //! How the leader moves [replicas](crate::placement) as the [plan](crate::planning) asks.
 //!
-//! A group has one move at a time, and a host gets one group at a time.
+//! A host gets one group at a time. A group has one move at a time, unless that waits for a host
+//! that is lost for good.
 
 use super::placing::Placing;
 use super::survey::{self, group_count, holding, lack_of_room, replicas_of, seen};
@@ -36,17 +37,29 @@ pub fn move_replicas(node: &mut Node, placing: &mut Placing) {
         new.for_each(|replica| replica.is_leaving |= cannot_copy(node, replica.host));
     }
     let mut plan = plan(node, &next, true);
+    // An absent group must not keep the others from a host.
+    let is_led = Vec::from_iter((1..=group_count(node)).map(|it| !placing.is_absent(node, it)));
+    let is_busy = |all: &[Placement], host| {
+        let led = all.iter().zip(&is_led).filter(|(_, is_led)| **is_led);
+        led.flat_map(|(placement, _)| placement.on(host)).any(|it| !it.is_voter)
+    };
+    for group in (0..next.len()).filter(|group| is_led[*group]) {
+        if let Some(it) = way_out(node, &plan, group, &next[group])
+            && !it.to.is_some_and(|host| is_busy(&next, host))
+        {
+            plan.apply(it);
+            begin_move(node, it, &mut next[group]);
+        }
+    }
     let are_well =
         node.roster().members.iter().all(|it| it.is_leaving || unfit(node, it).is_none());
     while let Some(it) = plan.next(
         |group, host| obstacle_of(node, group, host).is_none(),
         |it| {
-            // An absent group must not keep the others from a host.
-            let is_led = |group: &usize| !placing.is_absent(node, *group as u8 + 1);
-            let led = || (0..next.len()).filter(is_led).map(|group| &next[group]);
-            let is_busy = |host| led().flat_map(|it| it.on(host)).any(|it| !it.is_voter);
-            let is_free = is_led(&it.group) && followed[it.group] && next[it.group].is_steady();
-            is_free && !it.to.is_some_and(is_busy) && (are_well || !plan.is_optional(it))
+            let is_free = is_led[it.group] && followed[it.group] && next[it.group].is_steady();
+            is_free
+                && !it.to.is_some_and(|host| is_busy(&next, host))
+                && (are_well || !plan.is_optional(it))
         },
     ) {
         plan.apply(it);
@@ -85,7 +98,12 @@ pub fn moves(node: &Node) -> Vec<GroupMove> {
             let unfit = node.roster().member(it.host).and_then(|member| unfit(node, member));
             match it.is_leaving {
                 true if placement.replicas.iter().any(|new| new.replaces == it.host) => {}
-                true => add(Move { group, from: host, to: None }, "leaving", stuck(group)),
+                true => {
+                    let awaited =
+                        awaited(node, placement).next().and_then(|it| node.address_of(it));
+                    let down = awaited.map(|address| format!("{address} is down"));
+                    add(Move { group, from: host, to: None }, "leaving", stuck(group).or(down))
+                }
                 false => {
                     add(Move { group, from: replaces, to: host }, "copying", stuck(group).or(unfit))
                 }
@@ -147,20 +165,42 @@ fn followed(node: &Node) -> Vec<bool> {
     (1..).zip(node.roster().placements()).map(has_followed).collect()
 }
 
+/// Returns the hosts that are down, if a replica cannot leave because the rest has no majority.
+fn awaited(node: &Node, placement: &Placement) -> impl Iterator<Item = u64> {
+    let is_held_up = placement.replicas.iter().any(|it| it.is_leaving && it.is_voter)
+        && !placement.has_majority(|it| !node.is_gone(it.host));
+    placement.next_hosts().into_iter().filter(move |host| is_held_up && node.is_gone(*host))
+}
+
+/// Returns a second move for a group whose first one waits for a host that will not return.
+fn way_out(node: &Node, plan: &Plan, group: usize, placement: &Placement) -> Option<Move> {
+    let has_left = |host: &u64| node.roster().member(*host).is_none_or(|it| it.is_leaving);
+    let from = Some(awaited(node, placement).find(has_left)?);
+    let to = |fits: &dyn Fn(u64) -> bool| {
+        let fits = |_, host| placement.on(host).is_none() && fits(host);
+        plan.next(fits, |it| it.group == group).and_then(|it| it.to)
+    };
+    match to(&|host| obstacle_of(node, group, host).is_none()) {
+        None if to(&|_| true).is_some() || placement.next_hosts().len() == 1 => None,
+        to => Some(Move { group, from, to }),
+    }
+}
+
 fn begin_move(node: &Node, Move { group, from, to }: Move, placement: &mut Placement) {
     let [old, new] =
         [from, to].map(|it| it.and_then(|id| node.address_of(id)).map_or("-", |it| it));
     log::info!("the Raft group {} moves from {old} to {new}", group + 1);
     if let Some(host) = to {
         let (id, replaces) = (node.new_id(group), from.unwrap_or(0));
-        // The replica of a lost host must not vote beside that of its replacement.
+        // The replica of a lost host must not vote beside that of its replacement. But if another
+        // one is leaving, that vote holds it back until the group has its new copy.
         let is_replaced = node.roster().members.iter().any(|it| it.replaces.contains(&replaces));
-        if is_replaced && node.is_gone(replaces) {
+        if is_replaced && node.is_gone(replaces) && placement.is_steady() {
             placement.replicas.iter_mut().for_each(|it| it.is_leaving = it.host == replaces);
         }
         return placement.replicas.push(Replica { id, host, replaces, ..Replica::default() });
     }
-    placement.replicas.iter_mut().for_each(|it| it.is_leaving = Some(it.host) == from);
+    placement.replicas.iter_mut().for_each(|it| it.is_leaving |= Some(it.host) == from);
 }
 
 /// Returns true if a host should give up the group that it is copying.

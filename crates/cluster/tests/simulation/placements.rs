@@ -88,6 +88,50 @@ fn the_groups_of_a_dead_host_are_copied_when_it_leaves() {
     }
 }
 
+/// Returns three hosts of which one leaves while another one dies, and the numbers of these two.
+fn held_up(seed: u64) -> (World, usize, usize) {
+    let mut world = placed(seed, 3);
+    let leader = world.leader().expect("it is whole");
+    let (leaving, dead) = ((leader + 1) % 3, (leader + 2) % 3);
+    let member = world.hosts[leaving].address.clone();
+    world.hosts[leader].ask(Request::Leave(LeaveClusterRequest { member }));
+    world.hosts[dead].crash(u64::MAX, &mut world.shared);
+    world.pass(8_000);
+    let (moves, down) = (world.status().moves, format!("{} is down", world.hosts[dead].address));
+    assert!(moves.len() == 3 && moves.iter().all(|it| it.obstacle == down), "{moves:?}");
+    (world, leaving, dead)
+}
+
+#[test]
+fn a_host_that_leaves_keeps_its_groups_until_a_dead_one_is_replaced() {
+    for seed in crate::some_of(1..=6) {
+        let (mut world, leaving, dead) = held_up(seed);
+        world.hosts[dead].erase(&mut world.shared);
+        world.until("it has no group", |world| {
+            let copies = [leaving, dead].map(|host| world.hosts[host].stored_groups());
+            assert!(copies[0] + copies[1] >= 3, "seed {seed}: a group has one copy");
+            copies[0] == 0
+        });
+        world.settle();
+        world.consume_all();
+    }
+}
+
+#[test]
+fn a_host_can_leave_when_a_dead_one_has_left_too() {
+    for seed in crate::some_of(1..=6) {
+        let (mut world, leaving, dead) = held_up(seed);
+        let member = world.hosts[dead].address.clone();
+        world.ask_any(Request::Leave(LeaveClusterRequest { member }));
+        let gone = [leaving, dead].map(|host| format!("{:016x}", world.hosts[host].id));
+        world.until("both have left", |world| {
+            let members = world.status().members;
+            !members.is_empty() && members.iter().all(|it| !gone.contains(&it.id))
+        });
+        world.consume_all();
+    }
+}
+
 #[test]
 fn a_group_without_a_majority_names_its_missing_hosts_and_the_others_are_served() {
     for seed in crate::some_of(1..=6) {
