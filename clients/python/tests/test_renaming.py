@@ -69,3 +69,16 @@ def test_state_that_cannot_move_is_refused_before_any_change(
         1,
         [],
     )
+
+
+@pytest.mark.parametrize("limit", [{"messages_max": 2}, {"bytes_max": 1 << 20}])
+def test_a_queue_over_its_limits_loses_nothing(
+    client: ringway.Client, name: str, limit: Any
+) -> None:
+    queue = client.declare(name, when_full="drop-oldest")
+    for _ in range(2):
+        queue.put_many([bytes(60_000)] * 10)
+    queue.alter(**limit)
+    with pytest.raises(ringway.OtherShard, match="over its limits"):
+        queue.rename(elsewhere(client, name))
+    assert queue.stat()["ready"] == 20

@@ -2,7 +2,7 @@
 
 use ringway_jobs::words::{JobList, State};
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
-use ringway_protocol::{Code, Level, QueueId, QueueOptions};
+use ringway_protocol::{Code, FullPolicy, Level, QueueId, QueueOptions};
 
 use super::queues::Described;
 use super::{MoveOptions, Paused};
@@ -47,7 +47,7 @@ client_methods! {
     /// queue is deleted if it is empty then, and consumers that wait there get an error. State that
     /// cannot move to another shard is refused in advance with [`Code::OtherShard`]: a spread
     /// queue, groups other than `default`, messages that are not ready or are kept, a
-    /// deduplication window, and replaced dead letters.
+    /// deduplication window, replaced dead letters, and more messages than `drop-oldest` allows.
     fn rename_or_move(&self, queue: QueueId, name: &str) -> Result<Renamed, Error> {
         match self.rename(queue, name).await {
             Ok(queue) => return Ok(Renamed { queue, moved: 0, left: 0 }),
@@ -106,6 +106,14 @@ impl<L: Link> Hub<L> {
             return stays("its replaced dead letters would run again: delete their jobs first");
         }
         let figures = self.stat_queue(queue).await?;
+        let QueueOptions { full_policy, messages_max, bytes_max, .. } = old.options;
+        let is_over =
+            figures.get(0, "messages") > messages_max || figures.get(0, "live_bytes") > bytes_max;
+        if is_over && full_policy == FullPolicy::DropOldest {
+            return stays(
+                "it is over its limits, so the new queue would drop messages: raise them",
+            );
+        }
         let present = STAYS.iter().find(|(column, _)| figures.get(0, column) > 0);
         present.map_or(Ok(()), |(_, why)| stays(why))
     }

@@ -1,7 +1,7 @@
 //! Moving, redriving and publishing messages, and renaming queues.
 
 use ringway_client::{
-    Batch, Code, Described, GroupFlags, HeaderFilter, MoveOptions, NewMessage, Paused,
+    Batch, Code, Described, FullPolicy, GroupFlags, HeaderFilter, MoveOptions, NewMessage, Paused,
     QueueOptions, Start, TakeOptions,
 };
 
@@ -139,6 +139,17 @@ fn a_name_of_another_shard_takes_all_along_or_nothing() {
     let dead = client.open(&format!("{far}.dead")).unwrap();
     assert_eq!(refusal(client.open("whole.dead")), Code::NoSuchQueue);
     assert_eq!(texts(&take(&client, dead)), ["poison"]);
+}
+
+#[test]
+fn a_queue_keeps_its_name_if_the_new_one_would_drop_its_messages() {
+    let (_plane, client) = served();
+    let options = QueueOptions { full_policy: FullPolicy::DropOldest, ..QueueOptions::default() };
+    let queue = client.declare("over", Some(options)).unwrap();
+    client.put(queue, &["a", "b", "c"]).unwrap();
+    client.alter(queue, QueueOptions { messages_max: 2, ..options }).unwrap();
+    assert_eq!(refusal(client.rename_or_move(queue, &name_elsewhere(queue))), Code::OtherShard);
+    assert_eq!(texts(&take(&client, queue)), ["a", "b", "c"]);
 }
 
 #[test]

@@ -62,7 +62,11 @@ async def _obstacle(queue: Queue, description: Description) -> str | None:
     with suppress(Unsupported, NoSuchJob):  # the server or the queue cannot list jobs
         if any(job.replaced for job in await queue.jobs(state="dead", limit=1 << 31)):
             return "its replaced dead letters would run again: delete their jobs first"
-    figures = await queue.stat()
+    figures, options = await queue.stat(), description.options
+    if options.when_full == "drop-oldest" and (
+        figures["messages"] > options.messages_max or figures["live_bytes"] > options.bytes_max
+    ):
+        return "it is over its limits, so the new queue would drop messages: raise them"
     return next((why for figure, why in _STAYS.items() if figures.get(figure)), None)
 
 
