@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from server import ROOT
+from server import ROOT, until
 from test_page import examples
 from test_workers import working
 
@@ -95,3 +95,36 @@ def test_a_new_definition_while_ten_thousand_instances_run(address: str, name: s
             queue = client.open(f"{name}/{step}")
             assert work(queue, queue.take(1_000, wait=10, acknowledged=True)) == expected
         assert flow.run("new").wait(timeout=10).state == "done"
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_move_leaves_the_starts_that_would_be_dropped(
+    address: str, name: str, is_paused: bool
+) -> None:
+    with ringway.connect(address) as client:
+        (flow := client.flow(name)).define("[a]\nsignal = true")
+        source, starts = client.declare(name), client.open(f"{name}.flow")
+        flow.start(id="known")
+        if is_paused:
+            starts.pause("takes")
+        for payload, key in zip("abcde", ["one", "one", "one", "other", "known"], strict=True):
+            source.put(payload, key=key)
+        source.put("f", id="known")
+        source.put("g", key="other", id="own")
+        moved = source.move(starts)
+        assert (moved.moved, moved.refused) == (3, 4)
+        assert [it.payload for it in source.take(10)] == [b"b", b"e", b"f"], "c waits behind b"
+        starts.resume()
+        until(lambda: starts.stat()["messages"] == 0)
+        payloads = [flow.run(id).state().payload for id in ["one", "other", "own"]]
+        assert payloads == [b"a", b"d", b"g"]
+
+
+def test_a_repeat_within_a_batch_of_starts_is_a_duplicate(address: str, name: str) -> None:
+    with ringway.connect(address) as client:
+        (flow := client.flow(name)).define("[a]\nsignal = true")
+        starts = client.open(f"{name}.flow")
+        placed = starts.put_many(ringway.NewMessage(payload, key="one") for payload in "abc")
+        assert (placed.duplicate, starts.stat()["duplicates"]) == (False, 2)
+        until(lambda: starts.stat()["messages"] == 0)
+        assert flow.run("one").state().payload == b"a"

@@ -43,6 +43,12 @@ impl Names {
         self.slot(self.hash_of(name))
     }
 
+    /// Returns the slot of a name, if it has one.
+    pub fn find(&self, name: Option<&[u8]>) -> Option<u32> {
+        let hash = self.hash_of(name);
+        self.index.find(hash as u32, |slot| self.hashes[slot] == hash)
+    }
+
     /// Returns the hash of a name, and prefetches its slot.
     #[inline(always)]
     pub fn hash_of(&self, name: Option<&[u8]>) -> u64 {

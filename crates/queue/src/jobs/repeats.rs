@@ -42,6 +42,8 @@ const ENDING: Rejection = conflict(
 );
 const OTHER_OUTCOME: Rejection =
     conflict("a job with this id has finished since the put was made: it may be that of the put");
+const STARTED: Rejection =
+    conflict("the workflow has an instance with the id or key of this message, and would drop it");
 
 /// The beginning of a deduplication id that names an outcome: `ringway-after-ENDED_MS-RANDOM`.
 /// A header would stay with the message, and so refuse a consumer that puts a copy of it.
@@ -152,7 +154,8 @@ impl Store {
         }
     }
 
-    /// Places the messages of a put as duplicates that would start an instance which exists.
+    /// Places the messages of a put as duplicates that would start an instance which exists, or
+    /// which the batch starts already. A moved message is refused instead: its original would end.
     pub(crate) fn place_starts(
         &self,
         put: &Put<'_>,
@@ -161,28 +164,49 @@ impl Store {
         if self.workflows.all.is_empty() || !self.has_workflow(put.queue) {
             return Ok(());
         }
+        let (is_moved, mut firsts) = (self.controlled.putting == Putting::Moved, BTreeMap::new());
         for (index, record) in put.records.iter().enumerate() {
             // The workflow itself answers callers.
-            let id = ringway_workflows::id_of_start(&record).filter(|_| {
+            let Some(id) = ringway_workflows::id_of_start(&record).filter(|_| {
                 record.header(CORRELATION).is_none() && record.header(REPLY_TO).is_none()
-            });
-            let Some(old) = id.and_then(|id| self.origin_of_instance(put.queue, id)) else {
+            }) else {
                 continue;
             };
-            let text = |bytes| std::str::from_utf8(bytes).ok();
-            let new = Label::of(&record);
-            old.check_repeat(
-                text(new.tenant).unwrap_or_default(),
-                text(new.owner).unwrap_or_default(),
-            )?;
+            let old = self.origin_of_instance(put.queue, id);
+            if is_moved && (old.is_some() || self.has_key_of(put.queue, &record)) {
+                return Err(STARTED);
+            }
+            let placement =
+                scratch.together.map_or_else(|| scratch.placements[index], Placement::Priority);
+            let starts_now = matches!(placement, Placement::Priority(log) if log != SCHEDULED);
+            if let Some(old) = old {
+                let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
+                let new = Label::of(&record);
+                old.check_repeat(text(new.tenant), text(new.owner))?;
+            } else if let Some(first) = firsts.get(id).filter(|_| record.own_id().is_none()) {
+                check_same(first, &record)?;
+            } else {
+                if starts_now && index + 1 < put.records.count() as usize {
+                    firsts.entry(id).or_insert(record);
+                }
+                continue;
+            }
             if let Some(log) = scratch.together.take() {
                 scratch.placements.resize(put.records.count() as usize, Placement::Priority(log));
             }
-            if matches!(scratch.placements[index], Placement::Priority(log) if log != SCHEDULED) {
+            if starts_now {
                 scratch.placements[index] = Placement::Job(0);
             }
         }
         Ok(())
+    }
+
+    /// Returns true if a message has no id, and one with its key waits for the workflow.
+    fn has_key_of(&self, flow: QueueId, record: &Record<'_>) -> bool {
+        let queue = self.catalog.at(flow.slot() as u32);
+        let slot = queue.keys.as_ref().and_then(|keys| keys.names.find(record.ordered_by()));
+        let waits = |slot| queue.groups.get(0).is_some_and(|group| group.keys.needed(slot) > 0);
+        record.own_id().is_none() && slot.is_some_and(waits)
     }
 }
 

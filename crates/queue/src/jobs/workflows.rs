@@ -18,7 +18,6 @@ use crate::log::cache::{COLD, Key, Load, StoredRun, Want};
 use crate::log::changes::Change;
 use crate::log::records::{INSTANCES, run_of};
 use crate::log::timers::{Timer, arm_earlier};
-use crate::operations::put::PAUSED;
 use crate::origin::Origin;
 use crate::state::caller::is_progress;
 use crate::state::catalog::NO_SUCH_QUEUE;
@@ -39,6 +38,11 @@ const INSTANCES_PER_CALL_MAX: usize = 64;
 const MESSAGES_PER_TAKE: u32 = 256;
 
 const NO_WORKFLOW_NAME: &str = "the name of a workflow's queue ends with .flow";
+const MIGHT_DROP: Rejection = Rejection::new(
+    Code::Paused,
+    "the workflow is paused, and its queue has a time to live or drop-oldest, so it could drop \
+     this result: resume it, or try again later",
+);
 
 fn clocks(now: Now) -> Clocks {
     Clocks { ms: now.ms(), wall_ms: now.wall_ms }
@@ -160,7 +164,7 @@ impl Store {
         let options = &self.catalog.get(put.queue)?.options;
         let may_drop = options.ttl_ms > 0 || options.full_policy == FullPolicy::DropOldest;
         if has_workflow && may_drop && self.is_stopped(put.queue) {
-            return Err(PAUSED);
+            return Err(MIGHT_DROP);
         }
         let pause = &mut self.catalog.get_mut(put.queue)?.pause;
         let is_paused = pause.puts;
