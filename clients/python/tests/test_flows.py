@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 from server import ROOT, until
@@ -128,3 +129,19 @@ def test_a_repeat_within_a_batch_of_starts_is_a_duplicate(address: str, name: st
         assert (placed.duplicate, starts.stat()["duplicates"]) == (False, 2)
         until(lambda: starts.stat()["messages"] == 0)
         assert flow.run("one").state().payload == b"a"
+
+
+@pytest.mark.parametrize("names", [("id", "id"), ("id", "key"), ("key", "id"), ("key", "key")])
+def test_a_dead_letter_stays_if_a_workflow_would_drop_it(
+    address: str, name: str, names: tuple[str, str]
+) -> None:
+    with ringway.connect(address) as client:
+        (flow := client.flow(name)).define("[a]\nsignal = true")
+        source, starts = client.declare(name), client.open(f"{name}.flow")
+        for payload, field, id in zip("abc", [*names, "id"], ["one", "one", "other"], strict=True):
+            source.put(payload, **dict[str, Any]({field: id}))
+            source.take()[0].reject()
+        letters = client.open(f"{name}.dead")
+        assert letters.move(starts).refused == 1
+        until(lambda: (letters.stat()["messages"], starts.stat()["messages"]) == (1, 0))
+        assert [flow.run(id).state().payload for id in ["one", "other"]] == [b"a", b"c"]

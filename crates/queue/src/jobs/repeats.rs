@@ -173,7 +173,7 @@ impl Store {
                 continue;
             };
             let old = self.origin_of_instance(put.queue, id);
-            if is_moved && (old.is_some() || self.has_key_of(put.queue, &record)) {
+            if is_moved && (old.is_some() || self.may_have_start(put.queue, id)) {
                 return Err(STARTED);
             }
             let placement =
@@ -201,12 +201,13 @@ impl Store {
         Ok(())
     }
 
-    /// Returns true if a message has no id, and one with its key waits for the workflow.
-    fn has_key_of(&self, flow: QueueId, record: &Record<'_>) -> bool {
-        let queue = self.catalog.at(flow.slot() as u32);
-        let slot = queue.keys.as_ref().and_then(|keys| keys.names.find(record.ordered_by()));
+    /// Returns true if a message with this id or key waits for the workflow of a queue.
+    fn may_have_start(&self, flow: QueueId, id: &str) -> bool {
+        let (queue, id) = (self.catalog.at(flow.slot() as u32), id.as_bytes());
+        let slot = queue.keys.as_ref().and_then(|keys| keys.names.find(Some(id)));
         let waits = |slot| queue.groups.get(0).is_some_and(|group| group.keys.needed(slot) > 0);
-        record.own_id().is_none() && slot.is_some_and(waits)
+        slot.is_some_and(waits)
+            || queue.known_jobs().is_some_and(|jobs| jobs.has_unfinished(jobs.hash(id)))
     }
 }
 

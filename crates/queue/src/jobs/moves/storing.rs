@@ -83,7 +83,9 @@ impl Store {
         now: Now,
     ) -> Result<(), Rejection> {
         let mut stored = Stored::new();
-        let is_dead = record::first(record).is_some_and(|(it, _)| named_queue(&it).is_some());
+        // For a workflow, a letter is a start like any other.
+        let is_dead = !self.has_workflow(target)
+            && record::first(record).is_some_and(|(it, _)| named_queue(&it).is_some());
         let putting =
             group.map_or(if is_dead { Putting::Dead } else { Putting::Moved }, Putting::Replayed);
         self.put_as(putting, &Put::new(target, Records::parse(record, 1)?), now, &mut stored)?;
