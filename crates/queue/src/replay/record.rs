@@ -224,13 +224,17 @@ impl Store {
                 .at(group)
                 .write_returned(slot, group_number, |change| writer.add(change))?;
         }
-        for (lease, pieces) in leases.iter().zip(&leased) {
+        for (lease, mut pieces) in leases.iter().zip(leased) {
+            // A store that follows has smaller pieces than the one whose account has made room.
+            pieces.dedup_by(|next, front| {
+                front.is_cut_from(next).then(|| front.count += next.count).is_some()
+            });
             writer.add(&Change::Leased {
                 queue: slot,
                 group: group_number,
                 lease: lease.id,
                 ends_ns: lease.ends_ns,
-                messages: List::Values(pieces),
+                messages: List::Values(&pieces),
             })?;
             self.leases.write_taker(lease, |change| writer.add(change))?;
         }

@@ -38,6 +38,18 @@ fn follower(shop: &mut Shop) -> Store {
 }
 
 #[test]
+fn a_lease_of_messages_that_returned_one_by_one_fits_its_account() {
+    let mut shop = Shop::with("", QueueOptions { lease_ms: 3_600_000, ..QueueOptions::default() });
+    (0..200).for_each(|_| _ = shop.put("x", &[], 1).unwrap());
+    let (lease, _) = shop.stage.take(shop.queue, 200);
+    (0..200).for_each(|index| _ = shop.stage.nack(shop.queue, lease, &[(index, 1)]));
+    shop.stage.advance(60_000);
+    assert_eq!(shop.stage.take(shop.queue, 200).1.len(), 200);
+    let written = written_bytes(&follower(&mut shop));
+    shop.stage.store.check_checkpoint(written);
+}
+
+#[test]
 fn the_accounts_fit_the_allocator_and_the_checkpoint() {
     for shape in SHAPES {
         println!("{shape}");
