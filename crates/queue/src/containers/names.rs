@@ -43,9 +43,9 @@ impl Names {
         self.slot(self.hash_of(name))
     }
 
-    /// Returns the slot of a name, if it has one.
-    pub fn find(&self, name: Option<&[u8]>) -> Option<u32> {
-        let hash = self.hash_of(name);
+    /// Returns the slot of a hash, if it has one.
+    #[inline(always)]
+    pub fn find(&self, hash: u64) -> Option<u32> {
         self.index.find(hash as u32, |slot| self.hashes[slot] == hash)
     }
 
@@ -77,8 +77,7 @@ impl Names {
     /// Returns the slot of a hash, and creates it if necessary.
     #[inline(always)]
     pub fn slot(&mut self, hash: u64) -> u32 {
-        let found = self.index.find(hash as u32, |slot| self.hashes[slot] == hash);
-        found.unwrap_or_else(|| self.create(hash))
+        self.find(hash).unwrap_or_else(|| self.create(hash))
     }
 
     /// Appends the slots of many hashes. Calls `prepare` early with each likely slot, so that all

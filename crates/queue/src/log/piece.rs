@@ -114,6 +114,15 @@ impl Piece {
         !self.is_settled() && self.end() == next.sequence && history(self) == history(next)
     }
 
+    /// Joins the neighbours that a checkpoint can name together.
+    pub fn join_cuts(pieces: &mut Vec<Piece>) {
+        pieces.dedup_by(|next, front| {
+            let is_cut = front.is_cut_from(next);
+            front.count += if is_cut { next.count } else { 0 };
+            is_cut
+        });
+    }
+
     /// Returns the sequences and the segment of the messages.
     pub fn run(&self) -> FreeRun {
         FreeRun { sequence: self.sequence, slot: self.segment, count: self.count }

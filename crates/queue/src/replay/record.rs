@@ -226,9 +226,7 @@ impl Store {
         }
         for (lease, mut pieces) in leases.iter().zip(leased) {
             // A store that follows has smaller pieces than the one whose account has made room.
-            pieces.dedup_by(|next, front| {
-                front.is_cut_from(next).then(|| front.count += next.count).is_some()
-            });
+            Piece::join_cuts(&mut pieces);
             writer.add(&Change::Leased {
                 queue: slot,
                 group: group_number,

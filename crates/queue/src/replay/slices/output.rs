@@ -191,13 +191,11 @@ impl SplitLease {
         let (mut all, mut next) = (Vec::new(), 0);
         for &(index, piece) in &self.pieces {
             all.extend((index > next).then(|| Piece::settled(index - next)));
-            match all.last_mut().filter(|it| it.is_cut_from(&piece)) {
-                Some(front) => front.count += piece.count,
-                None => all.push(piece),
-            }
+            all.push(piece);
             next = index + piece.count;
         }
         all.extend((self.count > next).then(|| Piece::settled(self.count - next)));
+        Piece::join_cuts(&mut all);
         all
     }
 }
