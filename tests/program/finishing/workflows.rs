@@ -1,6 +1,6 @@
 //! Steps whose jobs fail, vanish, or are not needed any more.
 
-use ringway_client::{Workflow, WorkflowList};
+use ringway_client::{FullPolicy, Workflow, WorkflowList};
 
 use super::*;
 
@@ -55,6 +55,32 @@ fn a_result_that_waits_in_a_paused_workflow_is_in_time() {
     std::thread::sleep(Duration::from_secs(3));
     client.resume(flow).expect("resumed");
     assert_eq!(order.wait("1", PATIENCE).expect("it ends").steps[0].attempts, 1);
+}
+
+#[test]
+fn a_paused_workflow_never_has_both_results_and_options_that_drop_them() {
+    let server = Server::start(&["--shards", "2"]);
+    let client = server.client();
+    let order = defined(&client, "order", "[a]\nqueue = 'a'\n");
+    let flow = client.open("order.flow").expect("found");
+    let usual = client.describe(flow).expect("found").options;
+    let expiring = QueueOptions { ttl_ms: 60_000, ..usual };
+    let dropping = QueueOptions { full_policy: FullPolicy::DropOldest, ..usual };
+    for (id, options) in [("expiring", expiring), ("dropping", dropping)] {
+        client.pause(flow, Paused::Takes).expect("paused");
+        client.alter(flow, options).expect("nothing waits");
+        order.start(id, b"").expect("started");
+        let taken = take(&client, "a");
+        assert_eq!(finish(&client, &taken, Outcome::Done(b"paid")), Err(Code::Paused));
+        client.alter(flow, usual).expect("altered");
+        assert_eq!(finish(&client, &taken, Outcome::Done(b"paid")), Ok(1));
+        let refusal = client.alter(flow, options).expect_err("a result waits");
+        assert_eq!(refusal.code(), Some(Code::Conflict));
+        assert!(refusal.to_string().contains("resume it first"), "{refusal}");
+        client.resume(flow).expect("resumed");
+        assert_eq!(order.wait(id, PATIENCE).expect("it ends").result.as_deref(), Some("paid"));
+        until("the result has left", || figure(&client, "order.flow", "messages") == 0);
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! those of the queues, wakes it when it is due, and lets it wait for the messages of its queue.
 
 use ringway_protocol::request::{Put, Take};
-use ringway_protocol::{Code, FullPolicy, GroupId, QueueId, Record, Rejection};
+use ringway_protocol::{Code, FullPolicy, GroupId, QueueId, QueueOptions, Record, Rejection};
 use ringway_workflows::words::{Ask, Start, Wait};
 use ringway_workflows::{
     Change as Part, Inquiry, Now as Clocks, Origin as InstanceOrigin, Question, Refused, SUFFIX,
@@ -43,6 +43,15 @@ const MIGHT_DROP: Rejection = Rejection::new(
     "the workflow is paused, and its queue has a time to live or drop-oldest, so it could drop \
      this result: resume it, or try again later",
 );
+const WOULD_DROP: Rejection = Rejection::new(
+    Code::Conflict,
+    "the workflow is paused, and a time to live or drop-oldest could drop the results that wait \
+     in its queue: resume it first",
+);
+
+fn may_drop(options: &QueueOptions) -> bool {
+    options.ttl_ms > 0 || options.full_policy == FullPolicy::DropOldest
+}
 
 fn clocks(now: Now) -> Clocks {
     Clocks { ms: now.ms(), wall_ms: now.wall_ms }
@@ -161,9 +170,7 @@ impl Store {
         stored: &mut Receipt,
     ) -> Result<(), Rejection> {
         let has_workflow = self.has_workflow(put.queue);
-        let options = &self.catalog.get(put.queue)?.options;
-        let may_drop = options.ttl_ms > 0 || options.full_policy == FullPolicy::DropOldest;
-        if has_workflow && may_drop && self.is_stopped(put.queue) {
+        if has_workflow && may_drop(self.options(put.queue)?) && self.is_stopped(put.queue) {
             return Err(MIGHT_DROP);
         }
         let pause = &mut self.catalog.get_mut(put.queue)?.pause;
@@ -174,6 +181,20 @@ impl Store {
         let outcome = self.put_with(leeway, put, now, stored);
         self.catalog.get_mut(put.queue)?.pause.puts = is_paused;
         outcome
+    }
+
+    /// Refuses new options that could drop the results which a paused workflow has accepted.
+    pub(crate) fn check_results_stay(
+        &self,
+        id: QueueId,
+        new: &QueueOptions,
+    ) -> Result<(), Rejection> {
+        let queue = self.catalog.get(id)?;
+        let has_waiting = self.has_workflow(id) && self.is_stopped(id) && queue.logs.live() > 0;
+        if has_waiting && may_drop(new) && !may_drop(&queue.options) {
+            return Err(WOULD_DROP);
+        }
+        Ok(())
     }
 
     /// Appends the steps of a workflow to a queue. Instances may have used up its quota, and only
