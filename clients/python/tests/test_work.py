@@ -115,7 +115,7 @@ def test_outcomes(work: Work, handle: Handler, address: str, queue: ringway.Queu
         "raise": ("dead", 2, "KeyError: 'always'"),
         "retry": ("done", 2, "once"),
         "exit": ("dead", 2, "SystemExit: why"),
-        "number": ("dead", 2, "TypeError: the function returned a int"),
+        "number": ("dead", 1, "the function returned a int"),
         "huge": ("done", 1, ""),
         "nothing": ("done", 1, ""),
     }

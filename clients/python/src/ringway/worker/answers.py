@@ -59,7 +59,8 @@ def result_bytes(value: Any) -> bytes:
             "the function is a generator, so its code has not run: "
             "return the result, and send parts with job.progress()"
         )
-    raise TypeError(f"the function returned a {type(value).__name__}: return bytes, a text or None")
+    # The work is done, and each retry would only repeat its effects.
+    raise Reject(f"the function returned a {type(value).__name__}: return bytes, a text or None")
 
 
 def failure(error: BaseException, /, **more: object) -> str:
