@@ -10,7 +10,7 @@ use ringway_command::units::count;
 use serde_json::{Value, json};
 
 use super::moment::Moment;
-use super::{Session, failure, stat};
+use super::{Session, counted, failure, stat};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -174,9 +174,18 @@ fn alter(session: &mut Session, arguments: &AlterArguments) -> Outcome {
 fn delete(session: &mut Session, arguments: &NameArguments) -> Outcome {
     let NameArguments { queue, group } = arguments;
     let id = session.open(queue)?;
+    // A user who may delete the group need not be allowed to list it.
+    let groups = session.client.groups(id).unwrap_or_default();
+    let unfinished: u64 = (groups.iter().filter(|listed| listed.name == *group))
+        .flat_map(|it| ["ready", "leased", "blocked", "delayed"].map(|n| it.figures.get(0, n)))
+        .sum();
     session.client.delete_group(id, group).map_err(failure)?;
     let document = json!({ "queue": queue, "group": group, "deleted": true });
-    session.answer(&document, &format!("group {group} of {queue} removed"))
+    let mut sentence = format!("group {group} of {queue} removed");
+    if unfinished > 0 {
+        sentence += &format!("; it had not finished {}", counted(unfinished));
+    }
+    session.answer(&document, &sentence)
 }
 
 fn list(session: &mut Session, arguments: &ListArguments) -> Outcome {

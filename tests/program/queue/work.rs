@@ -109,6 +109,20 @@ fn groups_are_made_listed_paused_and_removed() {
 }
 
 #[test]
+fn removing_a_group_says_what_it_had_not_finished() {
+    let server = Server::start(&[]);
+    server.queue(&["declare", "jobs"]).well();
+    server.queue(&["put", "jobs", "a", "b", "c", "--key", "k"]).well();
+    for group in ["late", "last"] {
+        server.queue(&["group", "create", "jobs", group, "--start", "latest"]).well();
+    }
+    let removed = server.queue(&["group", "rm", "jobs", "default"]).one_line(0);
+    assert_eq!(removed, "group default of jobs removed; it had not finished 3 messages\n");
+    let removed = server.queue(&["group", "rm", "jobs", "late"]).one_line(0);
+    assert_eq!(removed, "group late of jobs removed\n");
+}
+
+#[test]
 fn a_result_takes_the_place_of_its_message() {
     let server = served();
     server.queue(&["declare", "results"]).well();
