@@ -366,10 +366,17 @@ impl Workflow {
     }
 
     /// Handles a message that has arrived in the queue of the workflow, with this sequence.
-    pub fn arrive(&mut self, message: &Record<'_>, sequence: u64, now: Now, record: Recorder<'_>) {
+    /// Returns true if it is a start without a caller that is dropped, because its id is in use.
+    pub fn arrive(
+        &mut self,
+        message: &Record<'_>,
+        sequence: u64,
+        now: Now,
+        record: Recorder<'_>,
+    ) -> bool {
         let arrived = Arrived::read(message);
         let place = match arrived {
-            Arrived::Nothing => return,
+            Arrived::Nothing => return false,
             Arrived::Start { id, caller, input } => {
                 let caller = caller.map(|(queue, correlation)| Caller {
                     queue: queue.into(),
@@ -390,6 +397,7 @@ impl Workflow {
             }
             _ => {}
         });
+        false
     }
 
     /// If a message would end a step, returns the owner of its instance and the queue of the step.

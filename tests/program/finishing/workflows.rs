@@ -84,6 +84,17 @@ fn a_paused_workflow_never_has_both_results_and_options_that_drop_them() {
 }
 
 #[test]
+fn a_start_that_is_dropped_after_its_put_is_counted_and_logged() {
+    let mut server = Server::start(&["--shards", "2"]);
+    let client = server.client();
+    defined(&client, "order", "[a]\nqueue = 'a'\n");
+    server.queue(&["put", "order.flow", "x", "y", "z", "--key", "ann", "--delay", "50ms"]).well();
+    until("two are counted", || figure(&client, "order.flow", "duplicates") == 2);
+    assert!(server.next_line_with("order.flow has dropped a start").contains("instance 'ann'"));
+    assert_eq!(text(&take(&client, "a"), None), "x");
+}
+
+#[test]
 fn attempts_that_are_not_needed_leave_their_queues() {
     let server = Server::start(&["--shards", "2"]);
     let client = server.client();

@@ -32,6 +32,8 @@ use crate::store::Store;
 const REFUSED_MS: u64 = 1_000;
 /// Milliseconds until a paused workflow is checked again.
 const PAUSED_MS: u64 = 100;
+/// Milliseconds between two lines in the log about dropped starts of a workflow.
+const QUIET_MS: u64 = 10_000;
 /// Maximum number of instances that one call wakes.
 const INSTANCES_PER_CALL_MAX: usize = 64;
 /// Maximum number of messages that a workflow gets at once.
@@ -153,10 +155,24 @@ impl Store {
         now: Now,
     ) {
         let slot = queue.slot() as u32;
-        if let Some(entry) = self.workflows.lend(&mut self.catalog, slot) {
-            entry.act(queue, &mut self.segments, |workflow, changed| {
-                workflow.arrive(record, sequence, clocks(now), changed);
-            });
+        let Some(entry) = self.workflows.lend(&mut self.catalog, slot) else { return };
+        let is_dropped = entry.act(queue, &mut self.segments, |workflow, changed| {
+            workflow.arrive(record, sequence, clocks(now), changed)
+        });
+        if !is_dropped {
+            return;
+        }
+        // The put was answered earlier, so its sender may never learn of this.
+        let flow = self.catalog.at_mut(slot);
+        flow.counters.duplicates += 1;
+        if now.ms() >= entry.quiet_until_ms {
+            entry.quiet_until_ms = now.ms() + QUIET_MS;
+            log::warn!(
+                "{} has dropped a start as a duplicate, because there is an instance '{}': give \
+                 each start its own id",
+                flow.name.as_str(),
+                ringway_workflows::id_of_start(record).unwrap_or_default()
+            );
         }
     }
 

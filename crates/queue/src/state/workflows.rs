@@ -42,6 +42,8 @@ pub(crate) struct Entry {
     pub is_resumed: bool,
     /// The timer does not fire before this time, because results wait in the workflow's queue.
     pub rests_until_ms: u64,
+    /// No further dropped start is logged before this time.
+    pub quiet_until_ms: u64,
     /// Answers to the workflow's questions. They take effect when the workflow has received all
     /// results that arrived before them.
     pub findings: Vec<(Question, Option<Trouble>)>,

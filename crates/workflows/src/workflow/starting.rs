@@ -68,14 +68,15 @@ impl Workflow {
     }
 
     /// Starts an instance for a message. Unless its producer has chosen an id, that is the
-    /// correlation or the sequence, and a number is appended if that is in use.
+    /// correlation or the sequence, and a number is appended if that is in use. Returns true if
+    /// the start is dropped, and has no caller that could be told.
     pub(super) fn start_by_message(
         &mut self,
         (id, sequence): (Option<&str>, u64),
         beginning: Beginning<'_>,
         now: Now,
         record: Recorder<'_>,
-    ) {
+    ) -> bool {
         let as_id = |bytes| std::str::from_utf8(bytes).ok().filter(|id| is_id(id));
         let caller = beginning.caller.clone();
         let id = id.map(str::to_owned).unwrap_or_else(|| {
@@ -86,6 +87,7 @@ impl Workflow {
             ids.find(|id| self.origin(id).is_none()).expect("there are more numbers")
         });
         let is_new = self.start(&id, beginning, now, record) == Ok(true);
+        let is_unnoticed = !is_new && caller.is_none();
         // Another caller does not get the result, because it may not be allowed to read it.
         let first = self.instances.get(&*id).and_then(|instance| instance.caller.as_deref());
         let is_first = |caller: &Caller| {
@@ -96,5 +98,6 @@ impl Workflow {
             let answer = answer((&caller, &id), true, why.as_bytes());
             self.rebuffs.extend(answer.map(Send::without_task));
         }
+        is_unnoticed
     }
 }

@@ -154,7 +154,7 @@ impl Plane {
         let message = records.iter().next().expect("one record");
         self.arrived += 1;
         let sequence = self.arrived;
-        self.record(|workflow, now, record| workflow.arrive(&message, sequence, now, record));
+        self.record(|workflow, now, record| _ = workflow.arrive(&message, sequence, now, record));
         self.deliver();
     }
 
