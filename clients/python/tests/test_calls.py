@@ -282,6 +282,15 @@ def test_an_answer_for_a_caller_that_is_gone_is_dropped(client: ringway.Client, 
     assert jobs.stat()["messages"] == 0
 
 
+def test_a_reply_to_a_plain_message_is_refused(client: ringway.Client, name: str) -> None:
+    (queue := client.declare(name)).put(b"tea")
+    message = queue.take()[0]
+    with pytest.raises(ringway.InvalidArgument, match="asks for no answer") as refused:
+        message.reply(b"x")
+    assert isinstance(refused.value, ValueError)
+    assert not message.settled
+
+
 def test_a_held_job_ends_with_its_call(address: str, name: str) -> None:
     async def story(watched: Queue) -> None:
         async def reach(figure: str, value: int) -> None:

@@ -305,7 +305,9 @@ class Message:
         refusal the message is still leased, and this can be repeated.
         """
         if REPLY_TO not in self.headers and self.id is None:
-            raise ValueError("this message asks for no answer: it names no queue, and has no id")
+            raise InvalidArgument(
+                "this message asks for no answer: it names no queue, and has no id"
+            )
         self.lease.intend({self._position}, "result")
         result = arguments.payload(payload)
         if self.settled:
