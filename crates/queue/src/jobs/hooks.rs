@@ -4,7 +4,7 @@
 use ringway_jobs::definition::Features;
 use ringway_jobs::words::to_json;
 use ringway_protocol::request::Put;
-use ringway_protocol::{QueueId, Rejection};
+use ringway_protocol::{QueueId, QueueOptions, Rejection};
 
 use crate::clock::Now;
 use crate::log::cache::{Load, Want};
@@ -20,6 +20,11 @@ use crate::store::Store;
 impl Store {
     pub(crate) fn on_declared(&mut self, id: QueueId) {
         self.adopt_letters(id.slot() as u32, 0);
+    }
+
+    /// Can refuse the new options of a queue, before it gets them.
+    pub(crate) fn on_altering(&self, id: QueueId, new: &QueueOptions) -> Result<(), Rejection> {
+        self.check_results_stay(id, new)
     }
 
     /// Gives a queue other features, and records them.

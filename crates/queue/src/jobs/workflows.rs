@@ -200,7 +200,7 @@ impl Store {
     }
 
     /// Refuses new options that could drop the results which a paused workflow has accepted.
-    pub(crate) fn check_results_stay(
+    pub(super) fn check_results_stay(
         &self,
         id: QueueId,
         new: &QueueOptions,

@@ -137,7 +137,7 @@ impl Store {
                 with the new level, and move the messages";
             return Err(Rejection::new(Code::InvalidOption, sentence));
         }
-        self.check_results_stay(id, &options)?;
+        self.on_altering(id, &options)?;
         let before = self.set_options(id.slot() as u32, options, now);
         let queue = self.catalog.get_mut(id)?;
         queue.trim_kept(&mut self.segments);
