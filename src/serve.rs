@@ -195,7 +195,8 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     })?;
     drop(announced);
     if lacks_files {
-        let sentence = "files of the data directory were deleted, so stored messages are lost";
+        let sentence = "files of the data directory were deleted or moved, so stored messages are \
+            lost unless you still have these files";
         return Err(Failure::failed(sentence, "the log names the files; see docs/storage.md"));
     }
     farewell(&report, otherwise, config.strict_drain)

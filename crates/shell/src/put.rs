@@ -311,6 +311,9 @@ impl Putting<'_> {
         let mut sentence = format!("put {put} to {name}, acknowledged {how}");
         if duplicates > 0 {
             sentence += &format!("; {duplicates} had been there already");
+            if self.arguments.producer.is_some() {
+                sentence += ", to judge by their numbers: give other lines another --producer";
+            }
         }
         if let Some(run) = self.runs.iter().find(|run| run.outcome == PutOutcome::Scheduled) {
             let sequence = run.first_sequence;

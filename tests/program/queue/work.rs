@@ -69,6 +69,8 @@ fn a_put_that_is_repeated_is_stored_once() {
     assert_eq!((&first["duplicates"], &again["duplicates"]), (&0.into(), &3000.into()));
     let figures = json(&server.queue(&["stat", "once", "--json"]).well());
     assert_eq!(figures["ready"], 3001);
+    let other = server.queue_with_input(&put[..5], lines.replace('1', "x").as_bytes());
+    assert!(other.one_line(0).contains("give other lines another --producer"));
 
     // The source of the earlier runs has died, each time a little later.
     server.queue(&["purge", "once"]).well();
