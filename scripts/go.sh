@@ -22,8 +22,12 @@ install_go() {
     micromamba create --quiet --yes --prefix "$target/go" --channel conda-forge "go-nocgo=$pinned"
   fi
 }
-find_go || { install_go >&2 && find_go; } ||
-  { echo "go: put Go 1.$oldest or newer on PATH, or install micromamba" >&2; exit 1; }
+# Tests run this script side by side, and must not use a Go that is half installed.
+{
+  flock 9
+  find_go || { install_go >&2 9<&- && find_go; } ||
+    { echo "go: put Go 1.$oldest or newer on PATH, or install micromamba" >&2; exit 1; }
+} 9<scripts/go.sh
 case ${1:-} in install) exit 0 ;; build) CGO_ENABLED=0 exec go "$@" ;; esac
 if [[ ${1:-} != @(worker|run) && ! -x ${RINGWAY:-} ]]; then
   scripts/setup.sh build
