@@ -53,17 +53,8 @@ fn play_in_trial(year: Year, shards: Option<usize>, heap_bytes: fn() -> u64) -> 
     let storage = Storage::Data(Box::new(Data::new(year.seed)));
     let shards = ShardsUnderTest::new(&network, Partitions::new(count.max(6), count), storage);
     let used_bytes = &|| heap_bytes().saturating_sub(heap_before);
-    let (connection, step_ns, samples) = Default::default();
-    year.play(&mut Plane {
-        network,
-        shards,
-        count,
-        chance,
-        used_bytes,
-        connection,
-        step_ns,
-        samples,
-    })
+    let (connection, samples) = Default::default();
+    year.play(&mut Plane { network, shards, count, chance, used_bytes, connection, samples })
 }
 
 struct Plane<'a> {
@@ -73,8 +64,6 @@ struct Plane<'a> {
     chance: Chance,
     used_bytes: &'a dyn Fn() -> u64,
     connection: Option<usize>,
-    /// The time of the next step of the file threads.
-    step_ns: u64,
     /// The files at some times of this day. One sample would depend on the age of the checkpoint.
     samples: Vec<Figures>,
 }
@@ -88,11 +77,7 @@ impl Plane<'_> {
     fn round(&mut self) -> bool {
         self.network.borrow_mut().advance(ROUND_NS);
         self.network.borrow_mut().used_bytes = Some((self.used_bytes)());
-        let now_ns = self.network.borrow().now_ns();
-        self.directory().is_step_due = Some(now_ns >= self.step_ns);
-        if now_ns >= self.step_ns {
-            self.step_ns = now_ns + STEP_NS;
-        }
+        self.directory().keep_real_pauses();
         self.shards.tend_files();
         (0..self.count).fold(false, |has_worked, shard| {
             self.network.borrow_mut().progress_all(shard);

@@ -68,6 +68,7 @@ impl Scheduler {
     /// Runs the calm world until the directory has little more than the messages that are kept.
     pub fn await_room(&mut self) -> Result<(), String> {
         let queues = self.shards.queues();
+        self.shards.directory().into_iter().for_each(|it| it.keep_real_pauses());
         self.settle("room returns", ROOM_NS, |this| this.shards.has_room(&queues))
     }
 

@@ -19,6 +19,7 @@ use ringway_shards::storage::files::{FileSizes, Preparing, open_files};
 use ringway_shards::storage::folder::Folder;
 use ringway_shards::storage::log::Log;
 use ringway_shards::storage::recovery::Progress;
+use ringway_shards::storage::upkeep::STEP;
 use tempfile::{TempDir, tempdir, tempdir_in};
 
 use super::cut::{Listing, Saved};
@@ -41,8 +42,8 @@ pub struct Data {
     seed: u64,
     chance: Chance,
     visits_per_step: u32,
-    /// Whether the next visit is a step, in a run that is long enough for the real pauses.
-    pub(crate) is_step_due: Option<bool>,
+    /// The time of the next step, if the steps have their real pauses.
+    next_step_ns: Option<u64>,
     open: Option<Open>,
 }
 
@@ -64,7 +65,7 @@ impl Data {
             seed,
             chance: Chance::new(seed),
             visits_per_step: VISITS_PER_STEP,
-            is_step_due: None,
+            next_step_ns: None,
             open: None,
         }
     }
@@ -72,6 +73,12 @@ impl Data {
     /// Returns its path.
     pub fn path(&self) -> &Path {
         self.path.path()
+    }
+
+    /// Gives the steps their real pauses from now on, so that the time which they need can be
+    /// judged.
+    pub fn keep_real_pauses(&mut self) {
+        self.next_step_ns.get_or_insert(0);
     }
 
     /// Returns its archive.
@@ -125,13 +132,21 @@ impl Data {
     /// Prepares log files, and sometimes writes a checkpoint and frees files. Returns true if the
     /// power has failed in the middle of that.
     pub fn tend(&mut self, network: &RefCell<Network>) -> bool {
-        let Self { path, chance, visits_per_step, is_step_due, open: Some(open), .. } = self else {
+        let Self { path, chance, visits_per_step, next_step_ns, open: Some(open), .. } = self
+        else {
             return false;
         };
         let (path, network) = (path.path(), &mut *network.borrow_mut());
         assert!(!open.archive.is_damaged(), "stored payloads are damaged");
         open.preparing.step();
-        let is_due = is_step_due.unwrap_or_else(|| chance.once_in(*visits_per_step));
+        let is_due = match next_step_ns {
+            None => chance.once_in(*visits_per_step),
+            Some(at_ns) if network.now_ns() < *at_ns => false,
+            Some(at_ns) => {
+                *at_ns = network.now_ns() + STEP.as_nanos() as u64;
+                true
+            }
+        };
         // A failed write ends the process before its threads do more.
         if !is_due || network.disk.has_failed() {
             return false;
