@@ -6,7 +6,6 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 oldest=23 pinned=1.26.3 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export GOTOOLCHAIN=local GOPROXY=off GOFLAGS=-buildvcs=false GOWORK=off
-
 is_recent() { [[ $("$1" version 2>&-) =~ \ go1\.([0-9]+) ]] && ((BASH_REMATCH[1] >= oldest)); }
 find_go() {
   for go in "$(command -v go)" "$target/go/bin/go" /usr/lib/go-1.*/bin/go; do
@@ -22,12 +21,9 @@ install_go() {
     micromamba create --quiet --yes --prefix "$target/go" --channel conda-forge "go-nocgo=$pinned"
   fi
 }
-# Tests run this script side by side, and must not use a Go that is half installed.
-{
-  flock 9
-  find_go || { install_go >&2 9<&- && find_go; } ||
-    { echo "go: put Go 1.$oldest or newer on PATH, or install micromamba" >&2; exit 1; }
-} 9<scripts/go.sh
+exec 9<scripts/go.sh && flock 9 # tests run this side by side, and must not find half a Go
+find_go || { install_go >&2 && find_go; } && exec 9<&- ||
+  { echo "go: put Go 1.$oldest or newer on PATH, or install micromamba" >&2; exit 1; }
 case ${1:-} in install) exit 0 ;; build) CGO_ENABLED=0 exec go "$@" ;; esac
 if [[ ${1:-} != @(worker|run) && ! -x ${RINGWAY:-} ]]; then
   scripts/setup.sh build
