@@ -1,5 +1,7 @@
 //! Alerts about clusters, and the dashboard's figures of a cluster.
 
+use std::ops::RangeBounds;
+
 use serde_json::json;
 
 use super::{Cluster, until};
@@ -7,11 +9,14 @@ use crate::alerts::{Recording, Scrape};
 use crate::deploy::queries_of_the_dashboard;
 
 impl Cluster {
-    /// Scrapes the first three hosts until each metric has this sum.
-    fn scrape_when(&self, sums: &[(&str, u32)]) -> Scrape {
+    /// Scrapes the first three hosts until each metric has this sum, and the hosts together list so
+    /// many lost ones. Their lists can lag behind the metrics, and the rules may read any of them.
+    fn scrape_when(&self, sums: &[(&str, u32)], lost: impl RangeBounds<usize>) -> Scrape {
         let addresses = [0, 1, 2].map(|host| format!("{}:7311", self.ip(host)));
-        let is_reached =
-            |it: &Scrape| sums.iter().all(|(name, sum)| it.sum(name) == f64::from(*sum));
+        let is_reached = |it: &Scrape| {
+            sums.iter().all(|(name, sum)| it.sum(name) == f64::from(*sum))
+                && lost.contains(&(it.entries("host_down") + it.entries("host_disk")))
+        };
         // On a busy machine, a host can be sick for the moment that a recording repeats.
         Scrape::when(&addresses.each_ref().map(String::as_str), is_reached)
             .without("host_sick")
@@ -19,7 +24,8 @@ impl Cluster {
     }
 
     fn scrape_healthy(&self) -> Scrape {
-        self.scrape_when(&[("scrape_complete", 3), ("member_reachable", 9), ("member_disk_ok", 9)])
+        let all = [("scrape_complete", 3), ("member_reachable", 9), ("member_disk_ok", 9)];
+        self.scrape_when(&all, 0..=0)
     }
 }
 
@@ -72,7 +78,7 @@ fn a_restart_raises_nothing_but_lost_hosts_do() {
     let healthy = cluster.scrape_healthy();
     let of_two = [("scrape_complete", 2), ("member_reachable", 4), ("member_disk_ok", 6)];
     cluster.kill(2);
-    let one_down = cluster.scrape_when(&of_two);
+    let one_down = cluster.scrape_when(&of_two, 2..);
     cluster.start(2);
     let back = cluster.scrape_healthy();
     Recording::of(&healthy).then(std::slice::from_ref(&one_down)).then_for_long(&back).fires(&[]);
@@ -89,12 +95,12 @@ fn a_restart_raises_nothing_but_lost_hosts_do() {
 
     cluster.erase(2);
     cluster.start(2);
-    let erased = cluster.scrape_when(&of_two);
+    let erased = cluster.scrape_when(&of_two, 2..);
     Recording::of(&erased).fires(&["RingwayHostNotServing", "RingwayMemberFailed"]);
 
     cluster.kill(2);
     cluster.kill(1);
-    let alone = cluster.scrape_when(&[("cluster_serving", 0), ("member_reachable", 1)]);
+    let alone = cluster.scrape_when(&[("cluster_serving", 0), ("member_reachable", 1)], 2..);
     let lost = ["RingwayDown", "RingwayMemberFailed"].repeat(2);
     Recording::of(&alone).fires(&[&lost[..], &["RingwayNoMajority"]].concat());
 }
@@ -111,7 +117,7 @@ fn a_leader_that_changes_again_and_again() {
 
     // The uptime begins again with each leader, which is no restart, also if a host stops then.
     cluster.kill((cluster.leader() + 1) % 3);
-    let one_down = cluster.scrape_when(&[("scrape_complete", 2)]);
+    let one_down = cluster.scrape_when(&[("scrape_complete", 2)], ..);
     let changes =
         (0..4).fold(Recording::of(&after), |it, _| it.then(&[after.later(), after.clone()]));
     changes.then(&[one_down]).fires(&[]);
