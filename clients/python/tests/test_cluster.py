@@ -5,6 +5,7 @@ import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
@@ -13,6 +14,8 @@ from server import PROGRAM, Server, address_of, freeze, start_cluster, start_hos
 from test_grpc_page import run_with_services
 
 import ringway
+from ringway.core import link
+from ringway.core.replies import read_greeting
 from ringway.settings import hosts_of
 
 CONNECT = """
@@ -148,6 +151,27 @@ def test_one_address_is_enough_to_leave_a_frozen_host(
         jobs.put("before")
         until(lambda: knows_all_hosts(client))
         freeze(hosts[frozen].pid)
+        jobs.put("after")
+        assert [message.payload for message in jobs.take(10)] == [b"before", b"after"]
+
+
+def test_a_client_leaves_a_frozen_leader_that_has_named_only_itself(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with ExitStack() as stack:
+        leader, follower, _ = start_cluster(stack, tmp_path)
+        # Real greetings have this list only in the first moments of a cluster.
+        named = (leader.address,)
+        monkeypatch.setattr(
+            link, "read_greeting", lambda it: replace(read_greeting(it), hosts=named)
+        )
+        # No heartbeat ends the connection within this test.
+        client = stack.enter_context(ringway.connect(follower.address, heartbeat=3600, idle=3600))
+        jobs = client.declare("jobs", dedup=600)
+        jobs.put("before")
+        router = client.carrier.engine._router
+        until(lambda: any(it.peer == leader.address for it in router.endpoints()))
+        freeze(leader.pid)
         jobs.put("after")
         assert [message.payload for message in jobs.take(10)] == [b"before", b"after"]
 

@@ -326,8 +326,11 @@ class Endpoint:
     def _others(self, own: str) -> list[str]:
         """The further hosts of the cluster: those that the program gave, and that it has named."""
         hosts = dict.fromkeys((*self._hosts, *self._abilities.hosts))
-        is_cluster = len(self._hosts) > 1 or len(self._abilities.hosts) > 1
-        return [host for host in hosts if is_cluster and host != own]
+        return [host for host in hosts if self._is_of_cluster() and host != own]
+
+    def _is_of_cluster(self) -> bool:
+        """One named host is enough: a new cluster names the others only later."""
+        return len(self._hosts) > 1 or bool(self._abilities.hosts)
 
     async def _first_to_greet(
         self, hosts: list[str], after: Future[RingwayError | None]
@@ -523,7 +526,7 @@ class Endpoint:
         inquiry: Future[bool] | None = None
         try:
             while True:
-                is_cluster = bool(self._others(self.peer))
+                is_cluster = self._is_of_cluster()
                 ends: list[Future[Any]] = [connection.ended]
                 ends += [it for it in (inquiry, learning) if it and not it.done()]
                 pause = min(beat, LATE_SECONDS) if is_cluster else beat
