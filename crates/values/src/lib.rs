@@ -115,7 +115,8 @@ pub fn switch(text: &str) -> Result<bool, String> {
 }
 
 /// Reads a time: `2026-12-24T08:00:00+01:00`, also with a space for the `T` or without seconds.
-/// Without a zone it is in UTC.
+/// Without a zone it is in UTC. A name such as `[Europe/Berlin]` may follow the offset, as in
+/// RFC 9557. The offset decides.
 pub fn moment(text: &str) -> Result<SystemTime, String> {
     let example = "write one like 2026-11-21T10:00:00Z";
     read_moment(text).map(|(time, _)| time).ok_or_else(|| refusal(text, "is not a time", example))
@@ -130,6 +131,13 @@ pub fn moment_with_zone(text: &str) -> Result<SystemTime, String> {
 
 /// Returns the time, and whether its zone is named.
 fn read_moment(text: &str) -> Option<(SystemTime, bool)> {
+    if let Some((time, _name)) = text.trim().strip_suffix(']').and_then(|it| it.split_once('[')) {
+        return read_offset_moment(time).filter(|(_, has_zone)| *has_zone);
+    }
+    read_offset_moment(text)
+}
+
+fn read_offset_moment(text: &str) -> Option<(SystemTime, bool)> {
     let (day, rest) = text.trim().split_at_checked(10)?;
     let rest = rest.trim_start_matches(['T', 't', ' ']);
     let (time, zone) = rest.split_at(rest.find(['+', '-', 'Z', 'z']).unwrap_or(rest.len()));

@@ -84,8 +84,10 @@ def switch(text: str) -> bool:
 
 def moment(text: str) -> datetime:
     """A time. Without a zone it is refused unless local time and UTC agree on it."""
+    # The name of a zone may follow its offset, as in the results of tasks.
+    unnamed = re.sub(r"([Zz]|[+-]\d\d:\d\d)\[[^\[]*\]$", r"\1", text.strip())
     try:
-        time = datetime.fromisoformat(re.sub("[Zz]$", "+00:00", text.strip()))
+        time = datetime.fromisoformat(re.sub("[Zz]$", "+00:00", unnamed))
     except ValueError:
         remedy = "pass a datetime, or a text such as 2030-12-31T23:59:00+00:00"
         raise _refusal(text, remedy) from None
