@@ -61,7 +61,9 @@ impl Pool {
                     && worker.cancelled.is_none()
                     && let Some(process) = &worker.process
                 {
-                    log::info!("worker {number} is replaced, since its job was cancelled");
+                    log::info!(
+                        "worker {number} is replaced, since its job was cancelled or is gone"
+                    );
                     signal_cancellation(process.pid, self.options.work.is_program());
                     // The signal may come late, so the process must get no further job.
                     (worker.state, worker.cancelled) = (State::Retiring, Some(Instant::now()));

@@ -128,7 +128,8 @@ pub fn is_stuck(status: Status, task: &Task) -> bool {
 fn obstacle(task: &Task) -> Option<String> {
     Some(match (task.trouble, task.progress) {
         (Some(Trouble::Gone), _) => "its message has ended without a result: it was purged, \
-            removed, moved, dropped or only acknowledged, or its queue was deleted"
+            removed, moved, dropped, only acknowledged or lost from memory, or its queue was \
+            deleted"
             .into(),
         (Some(Trouble::Paused), _) => "its queue is paused".into(),
         (Some(Trouble::Stopped), _) => "the workflow is paused".into(),

@@ -257,8 +257,11 @@ impl Case<'_> {
         Some(match &*first.state {
             "failed" => entry("Correct that cause, and then retry it")
                 .run(&format!("flow retry --workflow {name} {dashes}{}", quoted(&first.id))),
-            _ => entry("Correct that cause, and it continues. This lists all of them")
-                .run(&format!("flow ls {name} --stuck")),
+            _ => entry(
+                "Correct that cause, and it continues. A step whose message has ended needs \
+                 `flow retry`. This lists all of them",
+            )
+            .run(&format!("flow ls {name} --stuck")),
         })
     }
 }
