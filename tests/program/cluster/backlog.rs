@@ -370,7 +370,7 @@ fn the_directory_of_the_only_member_can_be_repaired() {
     let (old, new) = (cluster.data(0), cluster.data(1));
     crate::data::damage(old.as_ref(), text(990).as_bytes());
     let report = run(&["data", "repair", &old, "--to", &new]).well();
-    assert!(report.contains("a host of a cluster") && report.contains("990"), "{report}");
+    assert!(report.contains("a host of a cluster"), "{report}");
     cluster.start(1);
     cluster.ask(1, "init").well();
     let client = cluster.client();
@@ -381,5 +381,7 @@ fn the_directory_of_the_only_member_can_be_repaired() {
     }
     // The block of the damaged message may be older than the checkpoint.
     let lost = (0..1_000).filter(|number| !found.contains(&text(*number).into_bytes()));
+    let first = lost.clone().next().expect("the damaged message is lost");
+    assert!(report.contains(&format!(" {first}")), "{first} is not in: {report}");
     assert!(lost.clone().all(|it| (986..995).contains(&it)), "{:?}", Vec::from_iter(lost));
 }
