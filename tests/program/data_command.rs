@@ -125,6 +125,37 @@ fn a_server_that_starts_from_a_backup_repeats_no_id_of_a_queue() {
 }
 
 #[test]
+fn no_start_from_a_backup_repeats_a_sequence() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let [directory, first, second] = ["queues", "first", "second"].map(|it| folder.path().join(it));
+    let put = |server: &Server| {
+        let client = server.client();
+        let queue = client.declare("jobs", None).expect("declared");
+        client.put(queue, &["job"]).expect("put").first_sequence
+    };
+    let server = serve(&directory);
+    put(&server);
+    for copy in [&first, &second] {
+        run(&["data", "backup", text(&directory), text(copy)]).well();
+    }
+    let mut last = put(&server);
+    for copy in [&first, &second] {
+        let sequence = put(&serve(copy));
+        assert!(sequence > last, "{sequence} after {last}");
+        let server = serve(copy);
+        last = put(&server);
+        assert_eq!(last, sequence + 1, "a restart skips nothing");
+        let taken = server.queue(&["take", "jobs", "--count", "9", "--ack"]).well();
+        assert_eq!(taken, "job\n".repeat(3));
+        run(&["data", "check", text(copy)]).well();
+    }
+    // Another tool has made this copy.
+    drop(server);
+    fs::write(directory.join("backup-mark"), "").expect("the test's own folder");
+    assert!(put(&serve(&directory)) > last);
+}
+
+#[test]
 fn a_directory_without_data_is_wrong_usage() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     for verb in ["ls", "check"] {

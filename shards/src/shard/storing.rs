@@ -2,8 +2,8 @@
 //! on are safe.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -304,6 +304,10 @@ impl<W: World> Shard<W> {
         self.config.first_id_number = number;
         let since_boot = now.wall_ms.saturating_sub(self.world.uptime_ms())..=now.wall_ms;
         let last = self.performer.stores.iter().map(Store::time).max_by_key(|time| time.ns);
+        let archives = self.performer.archives.iter().filter_map(Weak::upgrade);
+        let restored_ms = archives.map(|it| it.folder().restored_ms()).max().unwrap_or(0);
+        let stores = self.performer.stores.iter();
+        let are_of_backup = Vec::from_iter(stores.map(|it| it.time().wall_ms < restored_ms));
         self.performer.stores.iter_mut().for_each(|store| {
             store.tell_time(now);
             if store.has_served() {
@@ -329,6 +333,8 @@ impl<W: World> Shard<W> {
         if self.log.is_some() && !last.is_some_and(|time| since_boot.contains(&time.wall_ms)) {
             self.performer.stores.iter_mut().for_each(Store::skip_unsynced_sequences);
         }
+        let stores = self.performer.stores.iter_mut().zip(are_of_backup);
+        stores.filter(|it| it.1).for_each(|(store, _)| store.skip_sequences_after_backup());
         self.mend_spread_queues(&begin.known);
         self.performer.resume_workflows();
         self.performer.update_queue_count();

@@ -17,7 +17,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 pub use super::format::StoredFile;
 
@@ -38,6 +38,11 @@ pub(super) const SECOND_RESERVE: &str = "reserve-second.new";
 /// The copy of the checkpoint, or parity in its place. Only a repair reads it.
 pub const CHECKPOINT_COPY: &str = "copy-of-checkpoint";
 
+/// An empty file in a directory that may lack acknowledged changes, until a server starts there.
+pub const BACKUP_MARK: &str = "backup-mark";
+/// Takes its place, and has the time of that start.
+const RESTORE_MARK: &str = "restore-mark";
+
 /// An open data directory.
 #[derive(Debug)]
 pub struct Folder {
@@ -46,6 +51,7 @@ pub struct Folder {
     /// The open settings file, which holds the lock.
     lock: File,
     timeline: Timeline,
+    restored_ms: u64,
 }
 
 impl Folder {
@@ -68,7 +74,7 @@ impl Folder {
             let mut others = fs::read_dir(path).map_err(StorageError::at(path))?;
             let is_ours = |name: &str| {
                 name.ends_with(UNFINISHED)
-                    || [MANIFEST, CHECKPOINT_COPY, "lost+found"].contains(&name)
+                    || [MANIFEST, CHECKPOINT_COPY, BACKUP_MARK, "lost+found"].contains(&name)
             };
             if others.any(|other| {
                 other.map_or(true, |other| !other.file_name().to_str().is_some_and(is_ours))
@@ -89,7 +95,8 @@ impl Folder {
             };
             create(path, SETTINGS, &header.encode())?;
         }
-        let folder = Self::open_existing(path)?;
+        let mut folder = Self::open_existing(path)?;
+        folder.restored_ms = note_restore(path, now_ms);
         for left in folder.names()?.into_iter().filter(|name| is_unfinished(name)) {
             // It may have been a reserve, whose room a full disk would not give back.
             let reserve = if left.starts_with("checkpoint") { RESERVE } else { LOG_RESERVE };
@@ -133,7 +140,17 @@ impl Folder {
                 || is_unfinished(name)
         };
         private::restrict_all(path, names(path)?.into_iter().filter(is_ours));
-        Ok(Self { path: path.to_owned(), settings, lock, timeline: Timeline::default() })
+        Ok(Self::new(path, settings, lock))
+    }
+
+    fn new(path: &Path, settings: FileHeader, lock: File) -> Self {
+        Self {
+            path: path.to_owned(),
+            settings,
+            lock,
+            timeline: Timeline::default(),
+            restored_ms: 0,
+        }
     }
 
     /// Like [`Folder::open_existing`]. If the settings are damaged or missing, uses their copy in
@@ -147,10 +164,7 @@ impl Folder {
             (opened, _) => return Ok((opened?, None)),
         };
         let lock = File::open(path).map_err(StorageError::at(path))?;
-        Ok((
-            Self { path: path.to_owned(), settings: copy, lock, timeline: Timeline::default() },
-            Some(damage),
-        ))
+        Ok((Self::new(path, copy, lock), Some(damage)))
     }
 
     /// Reads the settings of a data directory, which another server may use.
@@ -211,6 +225,11 @@ impl Folder {
         self.settings.created_ms
     }
 
+    /// Returns when a server first started with this backup, in milliseconds since 1970, or 0.
+    pub fn restored_ms(&self) -> u64 {
+        self.restored_ms
+    }
+
     /// Returns the id of the directory.
     pub fn id(&self) -> u64 {
         self.settings.folder
@@ -250,6 +269,28 @@ impl Folder {
     pub fn create(&self, name: &str, content: &[u8]) -> Result<(), StorageError> {
         create(&self.path, name, content)
     }
+}
+
+/// Replaces the mark of a backup by that of a restore, and returns the time of the last restore.
+/// The marks are empty, so that this needs no room. If it fails, the next start counts as a restore
+/// too, which only skips more sequences.
+fn note_restore(folder: &Path, now_ms: u64) -> u64 {
+    let (backup, restore) = (folder.join(BACKUP_MARK), folder.join(RESTORE_MARK));
+    if !backup.exists() {
+        let time = fs::metadata(restore).and_then(|it| it.modified()).ok();
+        let since = time.and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+        return since.map_or(0, |it| it.as_millis() as u64);
+    }
+    let replace = || {
+        let mark = File::open(&backup)?;
+        mark.set_modified(UNIX_EPOCH + Duration::from_millis(now_ms))?;
+        mark.sync_all()?;
+        fs::rename(&backup, restore)
+    };
+    if let Err(error) = replace() {
+        log::warn!("each start skips sequences until you delete {}: {error}", backup.display());
+    }
+    now_ms
 }
 
 /// Returns the log files and checkpoints of a data directory, each kind in the order of their

@@ -28,7 +28,8 @@ use super::checkpoint::Checkpoint;
 use super::entries::{Entries, read_part};
 use super::extent::DataFile;
 use super::folder::{
-    CHECKPOINT_COPY, Folder, SETTINGS, SUFFIX, StoredFile, create, names, read_header, sync_folder,
+    BACKUP_MARK, CHECKPOINT_COPY, Folder, SETTINGS, SUFFIX, StoredFile, create, names, read_header,
+    sync_folder,
 };
 use super::format::{
     ALL, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PARTITIONS_MAX,
@@ -420,6 +421,7 @@ impl Snapshot {
         if count > report.damaged_payloads || count > 0 && count != self.check().damaged_payloads {
             report = report.into_result()?;
         }
+        create(target, BACKUP_MARK, &[])?;
         create(target, SETTINGS, &self.settings.encode())?;
         Ok(report)
     }

@@ -29,7 +29,7 @@ use super::StorageError;
 use super::archive::Archive;
 use super::checkpoint::{offset_in, read_run};
 use super::files::FileSizes;
-use super::folder::{Folder, SETTINGS, names, random, sync_folder};
+use super::folder::{BACKUP_MARK, Folder, SETTINGS, names, random, sync_folder};
 use super::format::ALL;
 use super::inspect::{Damage, create_empty};
 use super::places::Places;
@@ -214,6 +214,7 @@ fn salvage_all(
     // Stored hashes need the same seed.
     let new =
         Folder::open(&unfinished, count, (folder.created_ms(), [random()[0], folder.seed()]))?;
+    new.create(BACKUP_MARK, &[])?;
     let archive = Archive::open(Arc::new(new), FileSizes::default())?;
     let mut writer = CheckpointWriter::create(&archive, (ALL, count), (1, 1))?;
     let mut repaired = Repaired { is_of_cluster: remains.is_of_cluster, ..Repaired::default() };

@@ -49,6 +49,31 @@ fn a_minority_is_recovered_only_on_purpose() {
 }
 
 #[test]
+fn a_cluster_that_is_recovered_from_a_backup_repeats_no_sequence() {
+    let mut cluster = Cluster::of(3, &[]);
+    let put = |cluster: &Cluster| {
+        let client = cluster.client_of(0);
+        let queue = client.declare("jobs", None).expect("declared");
+        client.put(queue, &["job"]).expect("put").first_sequence
+    };
+    // So the first host has all that was acknowledged.
+    cluster.kill(2);
+    put(&cluster);
+    run(&["data", "backup", &cluster.data(0), &cluster.data(3)]).well();
+    let lost = put(&cluster);
+    cluster.kill(1);
+    cluster.erase(0);
+    fs::rename(cluster.data(3), cluster.data(0)).expect("the test's own folder");
+    cluster.start(0);
+    cluster.ask(0, "recover --accept-data-loss").well();
+    let sequence = put(&cluster);
+    assert!(sequence > lost, "{sequence} after {lost}");
+    cluster.kill(0);
+    cluster.start(0);
+    assert_eq!(put(&cluster), sequence + 1, "a restart skips nothing");
+}
+
+#[test]
 fn outdated_and_damaged_directories_are_refused() {
     let mut cluster = Cluster::of(3, &[]);
     run(&["data", "backup", &cluster.data(2), &cluster.data(3)]).well();

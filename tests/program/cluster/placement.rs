@@ -259,6 +259,12 @@ fn the_backups_of_hosts_with_different_groups_are_merged_and_restored() {
     cluster.start(0);
     cluster.ask(0, "recover --accept-data-loss").well();
     (1..=GROUPS).for_each(|group| cluster.check_backlog(group, 0));
+    let client = cluster.client_of(0);
+    for group in 1..=GROUPS {
+        let queue = client.open(&name_in(group, "backlog")).expect("it is there");
+        let sequence = client.put(queue, &["new"]).expect("put").first_sequence;
+        assert!(sequence > 1 << 40, "group {group} could repeat the sequence {sequence}");
+    }
 }
 
 #[test]

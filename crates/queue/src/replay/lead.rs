@@ -10,7 +10,7 @@ use ringway_protocol::{Level, QueueId};
 use crate::clock::Now;
 use crate::containers::slab::NIL;
 use crate::log::changes::reservations::{RESERVED, first_unused};
-use crate::log::logs::priority_of;
+use crate::log::logs::{count_of, priority_of};
 use crate::log::piece::Piece;
 use crate::log::ready::merged;
 use crate::log::segments::Segments;
@@ -63,10 +63,23 @@ impl Store {
     /// Skips the sequences that queues with the level `written` may have lost in a power failure.
     /// Call it after [`Store::record_changes`], before any request.
     pub fn skip_unsynced_sequences(&mut self) {
-        for queue in self.catalog.iter_mut().filter(|it| it.options.level == Level::Written) {
+        self.skip_sequences(|level| level == Level::Written, |next| next + RESERVED);
+    }
+
+    /// Skips the sequences that queues may have used after the backup from which this store comes.
+    /// Only the clock tells two starts from one backup apart. Call it like
+    /// [`Store::skip_unsynced_sequences`].
+    pub fn skip_sequences_after_backup(&mut self) {
+        let now = self.segments.changes.now;
+        let later = |next| next - count_of(next) + first_unused(next + RESERVED, now);
+        self.skip_sequences(|level| !level.is_memory(), later);
+    }
+
+    fn skip_sequences(&mut self, is_concerned: impl Fn(Level) -> bool, later: impl Fn(u64) -> u64) {
+        for queue in self.catalog.iter_mut().filter(|it| is_concerned(it.options.level)) {
             let slot = queue.id.slot() as u32;
             for log in queue.logs.iter_mut() {
-                let sequence = log.next_sequence() + RESERVED;
+                let sequence = later(log.next_sequence());
                 log.skip_to(&mut self.segments, slot, sequence);
                 self.segments.changes.record_skip(slot, sequence);
             }

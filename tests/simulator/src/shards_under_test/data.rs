@@ -16,7 +16,7 @@ use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::checkpointing::Checkpointing;
 use ringway_shards::storage::extent::DataFile;
 use ringway_shards::storage::files::{FileSizes, Preparing, open_files};
-use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::folder::{BACKUP_MARK, Folder, SETTINGS, create};
 use ringway_shards::storage::log::Log;
 use ringway_shards::storage::recovery::Progress;
 use ringway_shards::storage::upkeep::STEP;
@@ -105,7 +105,13 @@ impl Data {
     ) -> Result<(), StorageError> {
         self.open = None;
         let StorageFaults { log_bytes, disk_bytes, .. } = faults;
-        let folder = Folder::open(self.path(), partitions.count(), (0, [self.seed, self.seed]))?;
+        // With these seeds, each start takes its directory for a backup, and skips sequences.
+        let is_backup = self.seed % 5 == 4 && self.path().join(SETTINGS).exists();
+        if is_backup {
+            create(self.path(), BACKUP_MARK, &[])?;
+        }
+        let now_ms = if is_backup { u64::MAX >> 20 } else { 0 };
+        let folder = Folder::open(self.path(), partitions.count(), (now_ms, [self.seed; 2]))?;
         let sizes = FileSizes { log_bytes, checkpoint_bytes: LOGS_PER_CHECKPOINT * log_bytes };
         let (archive, progress) = (Archive::open(Arc::new(folder), sizes)?, Progress::default());
         archive.limit_bytes(disk_bytes);

@@ -6,6 +6,8 @@
 //! A queue with the level `written` loses messages only with its host, and then skips as many
 //! sequences in each of its logs. The first message of a further log is synced, so that the next
 //! store knows of all logs.
+//!
+//! After a start from a backup, the logs of all queues continue at the time in microseconds.
 
 use ringway_protocol::Level;
 
