@@ -97,3 +97,13 @@ fn a_long_job_between_suspects_withholds_nothing_when_they_are_overdue() {
     pair.run("advance 5100");
     assert_eq!(answers(&mut pair), "x/1: lease 5: b#3; x/1: lease 6: v");
 }
+
+#[test]
+fn subscriptions_keep_their_turns_when_suspects_of_two_priorities_die_together() {
+    let mut pair = Pair::new(0);
+    let script = "declare q lease=18 deliveries=3; put q a b c priority=0,1; take q 2 by=x; \
+                  subscribe q credit=3 batch=1 by=x; advance 21; take q 1 by=x; answers; \
+                  subscribe q credit=1 by=y; advance 21; answers; advance 21";
+    script.split("; ").for_each(|command| pair.run(command));
+    assert_eq!(answers(&mut pair), "x/1: lease 7: c#2");
+}

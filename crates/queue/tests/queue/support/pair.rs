@@ -4,7 +4,7 @@
 use ringway_protocol::reply::QUEUE_COLUMNS;
 
 use super::clock::Clock;
-use super::model::{Event, Limits, Model};
+use super::model::{Event, Limits, Model, priority_of};
 use super::options::Options;
 use super::outcome::Outcome;
 use super::real::Real;
@@ -182,6 +182,11 @@ impl Pair {
             let place = first_place(&queue.name, &lease.group, unsettled.collect());
             order.extend(place.map(|at| (Event::Lease(index), at)));
         }
+        // Letters keep their priority, and sequences of different priorities show no order.
+        let priorities = Vec::from_iter(order.values().map(|at| priority_of(*at as u64)));
+        let sharing =
+            |at: usize| priorities.iter().filter(|it| **it == priority_of(at as u64)).count();
+        order.retain(|_, at| sharing(*at) > 1 || priorities.len() == 1);
         for (number, queue) in &model.queues {
             for (name, group) in queue.groups.iter().filter(|it| !it.1.letters().is_empty()) {
                 let waiting = group.letters().into_iter().map(|it| it.0);

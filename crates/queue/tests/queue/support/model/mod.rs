@@ -24,7 +24,7 @@ mod turns;
 use std::collections::{BTreeMap, VecDeque};
 
 pub use self::expire::Event;
-pub use self::queue::Queue;
+pub use self::queue::{Queue, priority_of};
 pub use self::settle::text as settlement_text;
 use super::clock::Clock;
 use super::options::Options;
@@ -222,8 +222,12 @@ impl Model {
     /// Records which queues were in use before or after a command, or were named by a successful
     /// put, take or subscription. A move is a take from its source.
     fn note_use(&mut self, words: &Words<'_>, used: &[usize], is_refused: bool) {
-        let uses = ["put", "take", "move", "subscribe"].contains(&words.verb) && !is_refused;
-        let named = uses.then(|| self.find(words.word(0))).flatten();
+        let name = match words.verb {
+            "put" | "take" | "move" | "subscribe" | "purge" => Some(words.word(0)),
+            "group" if words.word(0) == "delete" => Some(words.word(1)),
+            _ => None,
+        };
+        let named = name.filter(|_| !is_refused).and_then(|name| self.find(name));
         let now_ns = self.clock.ns;
         for number in self.queues_in_use().iter().chain(used).chain(&named) {
             if let Some(queue) = self.queues.get_mut(number) {
