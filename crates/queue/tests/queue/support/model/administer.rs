@@ -154,7 +154,7 @@ impl Model {
         // The key of a pending letter is free.
         selected.retain(|(_, it)| it.letter.is_none());
         selected.sort_by_key(|(sequence, _)| urgency(*sequence));
-        let (mut moved, mut refused, mut returned) = (0, 0, Vec::new());
+        let (mut moved, mut refused, mut behind_refused, mut returned) = (0, 0, 0, Vec::new());
         // No message passes a selected one of its key that is in flight, or that was refused.
         let (mut in_flight, mut refused_keys) = (BTreeSet::new(), BTreeSet::new());
         for (sequence, pending) in selected {
@@ -168,6 +168,7 @@ impl Model {
                 moved += 1;
             } else {
                 refused += 1;
+                behind_refused += usize::from(is_among(&refused_keys));
                 refused_keys.extend(key);
                 returned.push(sequence);
             }
@@ -178,7 +179,10 @@ impl Model {
         let has_more = || !self.queue(number).group(&group).pending.is_empty();
         let more = moved + refused == limit && (says_more || real.is_none() && has_more());
         let more = if more { ", more" } else { "" };
-        Ok(Outcome::text(format!("{moved} moved, {refused} refused{more}")))
+        // `move_within` counts only leased messages. A later portion leases none of a refused key.
+        let with = |refused| Outcome::text(format!("{moved} moved, {refused} refused{more}"));
+        let really = (refused - behind_refused..refused).map(with).find(|it| Some(it) == real);
+        Ok(really.unwrap_or_else(|| with(refused)))
     }
 
     /// Returns true if a message has the header that the move asks for.
