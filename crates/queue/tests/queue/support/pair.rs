@@ -155,8 +155,8 @@ impl Pair {
         }
     }
 
-    /// If several leases end at the same time, or several groups try their waiting dead letters
-    /// again, the store chooses their order, which the order of the dead letters shows.
+    /// If several leases end or messages expire at the same time, or several groups try their
+    /// waiting dead letters again, the store chooses their order, which the dead letters show.
     fn follow_order_of_letters(&mut self) {
         let Self { real, model, .. } = self;
         let first_place = |queue: &str, group: &str, sequences: Vec<u64>| {
@@ -192,6 +192,17 @@ impl Pair {
                 let waiting = group.letters().into_iter().map(|it| it.0);
                 let place = first_place(&queue.name, name, waiting.collect());
                 order.extend(place.map(|at| (Event::Letters(*number, name.clone()), at)));
+            }
+        }
+        for (_, event) in model.events().into_iter().filter(|it| it.0 <= real.now().ns) {
+            let Event::Expires(number, sequence) = event else { continue };
+            let queue = &model.queues[&number];
+            // The letters of a key have to keep its order.
+            let has_keys = || queue.messages.values().any(|it| it.spec.key.is_some());
+            if queue.options.dead_letter_expired && !has_keys() {
+                let groups = queue.groups.keys();
+                let places = groups.filter_map(|it| first_place(&queue.name, it, vec![sequence]));
+                order.extend(places.min().map(|at| (event, at)));
             }
         }
         model.shown_order = order;

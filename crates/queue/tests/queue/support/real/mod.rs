@@ -177,7 +177,7 @@ impl Real {
         outcome.unwrap_or_else(|why| Outcome::Refused(format!("{:?}", why.code)))
     }
 
-    fn now(&self) -> Now {
+    pub fn now(&self) -> Now {
         Now { ns: self.start_ns + self.clock.ns, wall_ms: self.clock.wall_ms }
     }
 
