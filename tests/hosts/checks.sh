@@ -22,7 +22,10 @@ survive() { # QUEUE COUNT EVENT
 
 serve
 [ "$1" = serve ] || { survive cut 1000 "the power cut"; exit; }
-wget -q -O metrics "http://$RINGWAY_ADDRESS/metrics"
+# Linux wakes no listener if one CPU ends a handshake while another has its first data, and PAWS
+# then drops the ACK. Emulation makes that likely for the first connection. The next one frees it.
+metrics() { timeout 60 wget -q -O metrics "http://$RINGWAY_ADDRESS/metrics"; }
+metrics || metrics
 say "$(grep -c '^ringway_connections{' metrics) shards, $(grep ^ringway_driver_info metrics)"
 ringway load --check --messages 5000 --connect-timeout 2m >>log 2>&1 || fail "load --check"
 say "load --check: $(tail -1 log)"
