@@ -22,8 +22,8 @@ survive() { # QUEUE COUNT EVENT
 
 serve
 [ "$1" = serve ] || { survive cut 1000 "the power cut"; exit; }
-# Linux wakes no listener if one CPU ends a handshake while another has its first data, and PAWS
-# then drops the ACK. Emulation makes that likely for the first connection. The next one frees it.
+# Under emulation, Linux 5.10 can accept the first connection without waking the listener, probably
+# when PAWS drops the last ACK of the handshake. The next connection frees it.
 metrics() { timeout 60 wget -q -O metrics "http://$RINGWAY_ADDRESS/metrics"; }
 metrics || metrics
 say "$(grep -c '^ringway_connections{' metrics) shards, $(grep ^ringway_driver_info metrics)"

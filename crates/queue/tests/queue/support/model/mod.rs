@@ -220,7 +220,7 @@ impl Model {
     }
 
     /// Records which queues were in use before or after a command, or were named by a successful
-    /// put, take or subscription. A move is a take from its source.
+    /// put, take, subscription, purge or deletion of a group. A move is a take from its source.
     fn note_use(&mut self, words: &Words<'_>, used: &[usize], is_refused: bool) {
         let name = match words.verb {
             "put" | "take" | "move" | "subscribe" | "purge" => Some(words.word(0)),
