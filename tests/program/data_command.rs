@@ -156,6 +156,28 @@ fn no_start_from_a_backup_repeats_a_sequence() {
 }
 
 #[test]
+fn a_repaired_directory_repeats_no_sequence_on_any_of_twelve_shards() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let [directory, repaired] = ["queues", "repaired"].map(|it| folder.path().join(it));
+    let put_into_each = |directory: &Path| {
+        let server = Server::start(&["--shards", "12", "--data", text(directory)]);
+        let client = server.client();
+        Vec::from_iter((0..48).map(|number| {
+            let queue = client.declare(&format!("jobs-{number}"), None).expect("declared");
+            client.put(queue, &["job"]).expect("put").first_sequence
+        }))
+    };
+    put_into_each(&directory);
+    run(&["data", "repair", text(&directory), "--to", text(&repaired)]).well();
+    // The repaired directory lacks these messages, as if a damage had cost them.
+    let lost = put_into_each(&directory);
+    let new = put_into_each(&repaired);
+    assert!(new.iter().zip(&lost).all(|(new, lost)| new > lost), "{new:?} after {lost:?}");
+    let report = document(&run(&["data", "check", text(&repaired), "--json"]));
+    assert_eq!(messages(&report), 2 * 48);
+}
+
+#[test]
 fn a_directory_without_data_is_wrong_usage() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     for verb in ["ls", "check"] {
