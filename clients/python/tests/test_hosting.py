@@ -324,3 +324,20 @@ def test_an_unexpected_error_of_a_lookup_reaches_the_caller(
         pytest.raises(ringway.ConnectFailed, match="no resolver"),
     ):
         client.ping()
+
+
+@each_way
+def test_a_call_within_a_watcher_raises_and_the_client_continues(
+    way: str, address: str, name: str
+) -> None:
+    program = """
+        def watcher(state):
+            try:
+                queue.stat()
+            except ringway.RingwayError as error:
+                print(state.value, "in another thread" in str(error))
+
+        client.watch(watcher)
+        client.close()
+    """
+    assert run(way, address, name, program) == "draining True\nclosed True"

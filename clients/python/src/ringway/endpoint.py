@@ -55,6 +55,9 @@ GOODBYE_SECONDS = 2
 """How long the last replies may take; the server allows itself one second."""
 TIMERS_SECONDS = 0.25
 """The interval at which unanswered requests get their timers. Most requests never need one."""
+RESUME_SECONDS = 0.25
+"""The pause after the program has cancelled the task of an endpoint. Most such programs end sooner,
+and asyncio would complain of a new task."""
 IDLE = ConnectionLost("it was idle")
 """The reason for the end of an unused connection. It is never raised."""
 _HANGS_UP = "it closes connections instead of greeting, like a proxy whose server is away"
@@ -87,6 +90,7 @@ class Endpoint:
         self._progress: Future[None] | None = None
         self._connection: Connection | None = None
         self._task: Future[None] | None = None
+        self._is_aborted = False
         self._is_flushing = False
         self._will_set_timers = False
         self._will_withdraw = False
@@ -211,7 +215,9 @@ class Endpoint:
 
     async def stop(self) -> None:
         """Waits for the last replies and ends the connection."""
-        while self._task:
+        while self._task and not self._is_aborted:
+            if self._task.cancelled():
+                self._start()
             while self.link.is_busy():
                 self._progress = self._loop.create_future()
                 await self._progress
@@ -236,6 +242,7 @@ class Endpoint:
 
     def abort(self) -> None:
         """Ends the connection at once."""
+        self._is_aborted = True
         if self._task:
             self._task.cancel()
         if self._connection:
@@ -281,14 +288,37 @@ class Endpoint:
 
     def _connect_if_wanted(self) -> None:
         if self.link.is_wanted():
-            self._task = self._loop.create_task(self._stay_connected())
+            self._start()
 
-    async def _stay_connected(self) -> None:
+    def _start(self) -> None:
+        self._task = self._loop.create_task(self._serve())
+        self._task.add_done_callback(self._note_end_of_task)
+
+    def _note_end_of_task(self, task: Future[None]) -> None:
+        """A program may cancel all tasks of its loop, and still use or close the client."""
+        if task.cancelled():
+            self._loop.call_later(RESUME_SECONDS, self._resume, task)
+
+    def _resume(self, cancelled: Future[None]) -> None:
+        if self._task is cancelled and not self._is_aborted:
+            if not self.link.is_wanted():
+                self._end(IDLE)
+            self._start()
+
+    def _adopt_connection(self) -> bool:
+        """Whether a cancelled task has left a connection that has greeted. Ends any other one."""
+        if not self.link.greeting:
+            self._hang_up()
+        return self._connection is not None
+
+    async def _serve(self) -> None:
         """Keeps a connection while there are requests, with a pause between attempts."""
-        while self.link.is_wanted():
-            self.is_connecting = True
-            self._changed()
-            error = await self._connect()
+        while (is_adopted := self._adopt_connection()) or self.link.is_wanted():
+            error = None
+            if not is_adopted:
+                self.is_connecting = True
+                self._changed()
+                error = await self._connect()
             self.is_connecting = False
             if error is None and self._connection:
                 error = await self._until_it_ends(self._connection)
@@ -298,7 +328,7 @@ class Endpoint:
             self.note_progress()
             if self.link.is_wanted():
                 await sleep(self._loop, self.link.pause())
-        self._task = None
+        self._task, self.is_connecting = None, False
 
     async def _connect(self) -> RingwayError | None:
         """Connects to the own addresses, or to another host of the cluster if that greets first."""

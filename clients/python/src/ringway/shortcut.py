@@ -60,7 +60,7 @@ class Shortcut(Endpoint):
         self.link.first, self.link.used = first, now
         self.is_given = self.addresses[:1] == [peer] and peer in self._hosts
         self.is_awaited = not self._pause
-        self._task = self._loop.create_task(self._serve())
+        self._start()
 
     def end_if_outdated(self, first: Greeting) -> None:
         """Compares the connection with a later greeting of the first endpoint."""
@@ -79,7 +79,8 @@ class Shortcut(Endpoint):
         patience = GIVEN_SECONDS if self.is_given else NAMED_SECONDS
         timer = self._loop.call_later(patience, self._end_wait)
         try:
-            await self._reach_shard()
+            if not self._adopt_connection():
+                await self._reach_shard()
         finally:
             timer.cancel()
         self.is_awaited, has_worked = False, False

@@ -117,7 +117,7 @@ class Client:
     def watch(self, watcher: Callable[[State], None]) -> Callable[[], None]:
         """Calls ``watcher`` with each new state. Returns a function that ends this.
 
-        ``watcher`` runs in the loop of the connections and must not block.
+        ``watcher`` runs in the loop of the connections. It must not block, or wait for this client.
         """
         return self.carrier.engine.watch(watcher)
 

@@ -23,7 +23,7 @@ from ringway.core.replies import Placed
 from ringway.core.requests import Request
 from ringway.core.ticket import Lock, Sleeper, Waiter
 from ringway.engine import Engine
-from ringway.errors import ClientClosed, unpicklable
+from ringway.errors import ClientClosed, RingwayError, unpicklable
 from ringway.loan import Exchange, Loan
 from ringway.reactor.loop import Reactor, can_poll
 from ringway.reactor.threads import Background, PolledLock, is_cooperative
@@ -34,6 +34,10 @@ EXIT_SECONDS = 5
 """How long a program that ends may wait for replies to its last requests."""
 STEP_SECONDS = 0.02
 """The longest wait of a caller that runs the loop until it has ended."""
+_WITHIN_LOOP = (
+    "a callback of watch(), a log handler or a finalizer runs in the client's own thread, and "
+    "cannot wait for this client: make the call in another thread"
+)
 _running: set[_Running] = set()
 """The engines of this process that have not ended."""
 _exited: set[int] = set()
@@ -110,7 +114,10 @@ class Carrier:
     def wait(self, begin: Callable[[Waiter], None], undo: Callable[[Any], None]) -> Any:
         """Calls ``begin`` and waits for the result. ``undo`` gets a result that came after a
         cancellation."""
-        waiter = Sleeper(self._run().make_lock())
+        running = self._run()
+        if running.looping == threading.get_ident():
+            raise RingwayError(_WITHIN_LOOP)
+        waiter = Sleeper(running.make_lock())
         try:
             try:
                 self.tell(_begin, begin, waiter)
@@ -214,6 +221,8 @@ class _Running:
         self.is_inherited = False
         self.is_over = False
         """Whether a fork or the exit handler has ended it, so that a further call needs another."""
+        self.looping: int | None = None
+        """The thread or greenlet that is running the loop. It would wait for itself in a call."""
         self.loop = Reactor()
         self.engine = Engine(settings, self.loop)
         self._thread = Background(self._run, "ringway")
@@ -272,12 +281,16 @@ class _Running:
         assert self._stepping, "only an engine without a thread is run by its callers"
         if self._stepping.acquire(timeout=seconds):
             try:
+                self.looping = threading.get_ident()
                 self.loop.step(seconds)
             finally:
+                self.looping = None
                 self._stepping.release()
 
     def _run(self) -> None:
+        self.looping = threading.get_ident()
         self.loop.run()
+        self.looping = None
         if self.is_foreign():
             # Only a greenlet gets here. `threading` has forgotten it, and would fail at its end.
             self._never = threading.Event()

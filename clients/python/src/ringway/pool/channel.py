@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from ringway.core.requests import Request
 from ringway.core.ticket import Callback, Timer
 from ringway.engine import Engine
+from ringway.reactor.futures import Task
 from ringway.waits import Future
 
 T = TypeVar("T")
@@ -27,7 +28,7 @@ class Channel:
         self.loop = engine.loop
         self.is_closed = False
         self._name = name
-        self._tasks: set[Future[None]] = set()
+        self._tasks: set[Task[Any]] = set()
         self._complaints: dict[str, float] = {}
 
     def send(
@@ -58,12 +59,11 @@ class Channel:
         await over
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """Runs a coroutine, which may only wait for the futures of this loop."""
+        """Runs a coroutine, which may only wait for the futures of this loop. It is no task of
+        asyncio, since the pool has to drain after a program has cancelled all of those."""
         if self.is_closed:
             return work.close()
-        task = self.loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        Task(self.loop.call_soon, work, self._tasks)
 
     def complain(self, trouble: str, cause: object) -> None:
         """Logs a warning, or at the level debug if this trouble was logged recently."""

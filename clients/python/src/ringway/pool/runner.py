@@ -129,7 +129,14 @@ class Runner:
     def _create_task(self, run: Run, work: Callable[[], Any]) -> None:
         task = asyncio.get_running_loop().create_task(self._await(run, work))
         self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(partial(self._note_end, run))
+
+    def _note_end(self, run: Run, task: asyncio.Task[None]) -> None:
+        """A task that the program cancels before its first step cannot report that itself."""
+        self._tasks.discard(task)
+        if task.cancelled():
+            outcome = outcomes.of_error(run.job, asyncio.CancelledError(), run.stop_reason)
+            self._tell(self._returned, run, outcome)
 
     async def _await(self, run: Run, work: Callable[[], Any]) -> None:
         cancellable = partial(self._finish, run, work)

@@ -82,8 +82,8 @@ class Future(Generic[T]):
 
 
 class Task(Future[T]):
-    """Runs a coroutine, which may only wait for these futures. It is in ``running`` until it
-    ends."""
+    """Runs a coroutine, which may only wait for these futures or those of asyncio. It is in
+    ``running`` until it ends."""
 
     def __init__(
         self, call_soon: CallSoon, work: Coroutine[Any, Any, T], running: set[Task[Any]]
@@ -104,8 +104,9 @@ class Task(Future[T]):
             self._must_cancel = True
         return True
 
-    def _step(self, _: object) -> None:
-        must_cancel, self._must_cancel, self._awaited = self._must_cancel, False, None
+    def _step(self, ended: Future[Any] | None) -> None:
+        must_cancel = self._must_cancel or (ended is not None and ended.cancelled())
+        self._must_cancel, self._awaited = False, None
         try:
             awaited = self._work.throw(Cancelled()) if must_cancel else self._work.send(None)
         except StopIteration as end:
