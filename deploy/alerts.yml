@@ -23,6 +23,10 @@ groups:
         expr: ringway:attention{cause="group_absent"}
         for: 1m
         annotations: *entry
+      - alert: RingwayCopiesMissing
+        expr: ringway:attention{cause="copies_missing"}
+        for: 10m
+        annotations: *entry
       - alert: RingwayDiskDamaged
         expr: ringway:attention{cause="disk_damaged"}
         annotations: *entry

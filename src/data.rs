@@ -392,7 +392,7 @@ fn copy(directory: &Path, target: &Path) -> Result<Report, Failure> {
         {
             return Failure::failed(error, WRITABLE);
         }
-        failure(error, "the copy is not complete")
+        failure(error, "the copy is not complete: delete it")
     })
 }
 

@@ -716,7 +716,7 @@ pub struct QueueDefinition {
     /// How many bytes of messages are kept that are done.
     #[prost(uint64, optional, tag = "17")]
     pub keep_bytes: ::core::option::Option<u64>,
-    /// Delete the queue after so long without use; 0 for never.
+    /// Delete the empty queue after so long without use; 0 for never.
     #[prost(uint64, optional, tag = "18")]
     pub idle_ms: ::core::option::Option<u64>,
     /// Over how many shards the queue is spread.

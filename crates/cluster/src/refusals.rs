@@ -32,7 +32,8 @@ pub const OUTDATED: Rejection = unavailable(
 );
 pub const MOVED: Rejection = unavailable(
     "the data directory belongs to a member with another --cluster-listen: use its address, or \
-     join with an empty directory and remove the old address with `ringway cluster leave`",
+     join with an empty directory and remove the old address with `ringway cluster leave`; \
+     `recover` restores a lost cluster from it",
 );
 pub const CLAIMED: Rejection = unavailable(
     "two clusters have a member at the address of this host, so it serves neither: \

@@ -82,6 +82,12 @@ pub fn of_cluster(status: &ClusterStatus, entries: &mut Vec<Entry>) {
             remedy,
         ));
     }
+    let (hosts, replicas) = (status.members.len(), status.replicas as usize);
+    if (1..replicas).contains(&hosts) {
+        let text = format!("The Raft groups have {hosts} of {replicas} copies.");
+        let remedy = "Start a host with an empty directory, and add it with `ringway cluster join`";
+        entries.push(Entry::new(Cause::CopiesMissing, "cluster", &text, remedy));
+    }
     // The lost directory of a host that replaces itself is listed too.
     let is_up =
         |address: &String| status.members.iter().any(|it| it.reachable && it.address == *address);

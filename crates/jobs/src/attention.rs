@@ -32,6 +32,7 @@ causes! {
     HostDown, "host_down", Critical, "down";
     NotServing, "not_serving", Critical, "not serving";
     GroupAbsent, "group_absent", Critical, "not served";
+    CopiesMissing, "copies_missing", Critical, "too few hosts";
     DiskDamaged, "disk_damaged", Critical, "damaged";
     DiskFull, "disk_full", Critical, "disk full";
     HostDisk, "host_disk", Critical, "bad disk";

@@ -168,7 +168,7 @@ pub const OPTIONS: &[QueueOption] = options! {
     options.keep_bytes, "keep-bytes", Size(0, u64::MAX),
         "How many bytes of messages are kept that are done";
     options.idle_ms, "idle", Duration(0, DURATION_MS_MAX),
-        "Delete the queue after so long without use; 0 for never";
+        "Delete the empty queue after so long without use; 0 for never";
     options.spread, "spread", Count(0, SHARDS_MAX as u64),
         "Over how many shards the queue is spread";
     options.spread_order, "spread-order", Choice(&[

@@ -34,7 +34,7 @@ const FULL: Rejection = Rejection::new(
 );
 const MEMBER_FULL: Rejection = Rejection::new(
     Code::ResourceExhausted,
-    "a disk of the cluster is full: takes and acknowledgements are served, puts when it has room; \
+    "a disk of the cluster is full: puts need room, and other requests a majority that keeps up; \
      `ringway cluster ls` names its host",
 );
 const LOST: Rejection = Rejection::new(

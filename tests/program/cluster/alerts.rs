@@ -89,6 +89,7 @@ fn a_restart_raises_nothing_but_lost_hosts_do() {
         ("host_sick", "RingwayMemberSick"),
         ("link_broken", "RingwayLinkBroken"),
         ("group_absent", "RingwayGroupAbsent"),
+        ("copies_missing", "RingwayCopiesMissing"),
     ] {
         Recording::of(&back.with(["ringway_attention_subjects", cause], 1.0)).fires(&[alert]);
     }
