@@ -341,3 +341,42 @@ def test_a_call_within_a_watcher_raises_and_the_client_continues(
         client.close()
     """
     assert run(way, address, name, program) == "draining True\nclosed True"
+
+
+@pytest.mark.parametrize("number", ["SIGTERM", "SIGINT"])
+def test_the_handler_of_a_host_gets_its_signal_after_the_drain(
+    number: str, address: str, name: str
+) -> None:
+    program = f"""
+        import signal
+        signal.signal(signal.{number}, lambda *_: print("host"))
+
+        def handle(job):
+            os.kill(os.getpid(), signal.{number})
+            time.sleep(0.1)
+            print("job")
+
+        queue.put("job")
+        queue.work(handle)
+    """
+    assert run("threads", address, name, program) == "job\nhost"
+
+
+@pytest.mark.skipif(sys.version_info[:2] == (3, 12), reason="it may start no threads then")
+@pytest.mark.parametrize("kind", ["def", "async def"])
+def test_a_pool_begins_after_the_end_of_the_main_thread(kind: str, address: str, name: str) -> None:
+    program = f"""
+        stop = threading.Event()
+
+        {kind} handle(job):
+            print("job")
+            stop.set()
+
+        def work():
+            threading.main_thread().join()
+            queue.work(handle, stop=stop)
+
+        queue.put("job")
+        threading.Thread(target=work).start()
+    """
+    assert run("threads", address, name, program) == "job"

@@ -271,6 +271,30 @@ def test_a_cancelled_call_drains_and_then_cancels_its_jobs(
     assert queue.job("a").details().errors[0].error == "it has not ended within the drain time"
 
 
+def test_a_second_cancellation_ends_the_drain_and_the_job_says_so(
+    address: str, queue: ringway.Queue, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def main() -> None:
+        begun = asyncio.Event()
+
+        async def handle(job: ringway.Job) -> None:
+            begun.set()
+            await asyncio.Event().wait()
+
+        async with ringway.aio.connect(address) as client:
+            source = await client.open(queue.name)
+            work = asyncio.create_task(source.work(handle, drain=600, stop=asyncio.Event()))
+            await begun.wait()
+            for _ in range(2):
+                work.cancel()
+                await asyncio.wait([work], timeout=0.01)
+            await asyncio.wait([work])
+
+    queue.put(id="a")
+    asyncio.run(main())
+    assert "had to stop at once" in caplog.text and "drain time" not in caplog.text
+
+
 SCRIPT = """
 import asyncio, signal, sys, ringway
 app = ringway.Tasks(sys.argv[2], sys.argv[1])

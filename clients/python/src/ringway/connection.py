@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import select
+import socket
 from collections.abc import Callable
 
 from ringway.errors import ConnectionLost, RingwayError
@@ -16,8 +17,13 @@ class Connection:
     to the reason why the connection has ended."""
 
     def __init__(
-        self, loop: Loop, received: Callable[[bytes], None], writable: Callable[[], None]
+        self,
+        loop: Loop,
+        connected: socket.socket,
+        received: Callable[[bytes], None],
+        writable: Callable[[], None],
     ) -> None:
+        self.socket = connected
         self.transport: Transport | None = None
         self.can_write = True
         self.cause: Exception | None = None

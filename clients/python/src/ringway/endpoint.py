@@ -248,6 +248,11 @@ class Endpoint:
         if self._connection:
             self._connection.close()
 
+    def forsake(self) -> None:
+        """Ends the connection after the event loop was closed."""
+        if self._connection:
+            self._connection.socket.close()
+
     def _set_timers(self) -> None:
         self._will_set_timers = False
         for ticket in (*self.link.flight.values(), *self.link.waiting):
@@ -497,12 +502,13 @@ class Endpoint:
                 connected = await reach(self._loop, targets)
             except OSError as error:
                 raise refusal or error from None
-            connection = self._connection = Connection(self._loop, self.received, self.wake)
+            connection = Connection(self._loop, connected, self.received, self.wake)
+            self._connection = connection
             try:
                 # One address of a name may lead to another service, or to a host that hangs or is
                 # no member of its cluster, so the next one is tried.
                 limit = GREETING_SECONDS if targets else None
-                await within(self._loop, self._greet(connection, connected), limit)
+                await within(self._loop, self._greet(connection), limit)
                 return
             except (RingwayError, OSError, Late) as error:
                 if isinstance(error, Unauthorized | UnsupportedVersion | OtherCluster):
@@ -517,7 +523,7 @@ class Endpoint:
         if connection:
             connection.close()
 
-    async def _greet(self, connection: Connection, connected: socket.socket) -> None:
+    async def _greet(self, connection: Connection) -> None:
         tls = self._settings.tls
         if tls:
             from ringway.tls import current
@@ -526,7 +532,7 @@ class Endpoint:
         # The certificates of all shards must have the name of the host that the program gave.
         name = host_and_port(self._hosts[0])[0] if tls else None
         await self._loop.create_connection(
-            lambda: connection, sock=connected, ssl=tls, server_hostname=name
+            lambda: connection, sock=connection.socket, ssl=tls, server_hostname=name
         )
         if connection.is_to_itself():
             raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")

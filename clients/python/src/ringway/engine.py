@@ -406,6 +406,14 @@ class Engine:
             endpoint.abort()
         self._enter(State.CLOSED)
 
+    def succeed(self, old: Engine) -> None:
+        """Takes the place of an engine whose event loop was closed, and ends its connections."""
+        self.losses, self.watchers = old.losses + 1, old.watchers
+        if old._is_closing:
+            self._is_closing, self.state = True, State.CLOSED
+        for endpoint in (*old.endpoints(), *old._apart.values()):
+            endpoint.forsake()
+
     def _second_endpoint(self) -> Endpoint:
         """An endpoint with the addresses of the first one, which the router does not know."""
         addresses = self._router.first.addresses[:]

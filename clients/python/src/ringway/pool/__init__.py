@@ -8,6 +8,8 @@ no lock. "Pools" in docs/protocol-reference.md lists them.
 ``rules``       subscribes, begins jobs, sets the credit, and drains
 ``runs``        a job from its delivery until the server has its outcome
 ``runner``      calls the handler, in a thread or in an event loop
+``loops``       the event loops that a pool starts itself
+``executor``    the threads of these loops
 ``outcomes``    results and exceptions as requests
 ``settler``     sends outcomes, and keeps those whose lease has ended
 ``watchdog``    warns of a blocked event loop

@@ -38,7 +38,7 @@ from ringway.pool.channel import Channel, log, wake
 from ringway.pool.outcomes import Outcome
 from ringway.pool.places import Places
 from ringway.pool.runner import Runner, Tell
-from ringway.pool.runs import CANCELLED, DRAINED, Claim, Identity, Run, Stage
+from ringway.pool.runs import CANCELLED, CUT_SHORT, DRAINED, Claim, Identity, Run, Stage
 from ringway.pool.settings import PAUSE_SECONDS, REQUEST_SECONDS, Handler, Settings
 from ringway.pool.settler import Settler
 from ringway.pool.watchdog import Watchdog
@@ -144,18 +144,18 @@ class Pool:
         if not self._is_draining:
             self._is_draining = True
             if self._settings.drain != inf:
-                self.channel.later(self._settings.drain, self._stop_handlers)
+                self.channel.later(self._settings.drain, self._stop_handlers, DRAINED)
             self._pass_turns()
             self._quieten()
         if at_once:
-            self._stop_handlers()
+            self._stop_handlers(CUT_SHORT)
 
     def end(self, error: Exception | None = None) -> None:
         """Ends at once. Unsettled jobs return to the queue."""
         if self.channel.is_closed:
             return
         self.error, self._is_draining = error, True
-        self._stop_handlers()
+        self._stop_handlers(CUT_SHORT)
         self.channel.close()
         self._runner.close()
         self._watchdog.stop()
@@ -429,7 +429,8 @@ class Pool:
             self._overdue.remove(run)
             self._changed(True)
         else:
-            if run.stop_reason == DRAINED and outcome.kind == "failed" and outcome.delay is None:
+            is_ended = run.stop_reason in (DRAINED, CUT_SHORT)
+            if is_ended and outcome.kind == "failed" and outcome.delay is None:
                 outcome.delay = 0  # the job is not to blame, so another pool continues at once
             self._conclude(run, outcome)
         self._vacate(run)
@@ -535,20 +536,20 @@ class Pool:
         if not self._send_credit(confirmed):
             confirmed(None)
 
-    def _stop_handlers(self) -> None:
+    def _stop_handlers(self, reason: str) -> None:
         self._is_stopping = True
         running = [run for run in self._active if run.stage is Stage.RUNNING]
         for run in running:
-            self._runner.stop(run, DRAINED)
+            self._runner.stop(run, reason)
         if running:
-            cause = f"{len(running)} still run; a plain function has to look at job.cancelled"
+            cause = f"{len(running)} still run; plain functions only see job.cancelled"
             self.channel.complain("has cancelled its jobs, and waits for them", cause)
-            self.channel.later(limits.CANCEL_GRACE_SECONDS, self._abandon_running)
+            self.channel.later(limits.CANCEL_GRACE_SECONDS, self._abandon_running, reason)
         self._changed(False)
 
-    def _abandon_running(self) -> None:
+    def _abandon_running(self, reason: str) -> None:
         for run in [run for run in self._active if run.stage is Stage.RUNNING]:
-            self._abandon(run, DRAINED)
+            self._abandon(run, reason)
 
     def _end_if_drained(self) -> None:
         if not self._active and (self._is_stopping or not self._overdue):

@@ -21,6 +21,9 @@ from ringway.pool.settings import REQUEST_SECONDS, Settings
 
 CANCELLED = "it was cancelled"
 DRAINED = "it has not ended within the drain time"
+CUT_SHORT = (
+    "its pool had to stop at once: after a second signal or cancellation, or with its client"
+)
 Identity = tuple[int, int]
 """The id of a queue and a sequence."""
 

@@ -17,7 +17,8 @@ _received: list[int] = []
 @contextmanager
 def listening(listener: Callable[[bool], None]) -> Iterator[None]:
     """Calls ``listener`` with False at the first signal, and with True at the second one. A third
-    one goes to the program's handler. In another thread than the main one, this does nothing."""
+    one goes to the program's handler, and so does the first one after the last pool has drained. In
+    another thread than the main one, this does nothing."""
     if not _install():
         yield
         return
@@ -28,9 +29,21 @@ def listening(listener: Callable[[bool], None]) -> Iterator[None]:
         yield
     finally:
         _listeners.remove(listener)
+        first = [] if _listeners else _received[:1]
         if not _listeners:
             _restore()
             _received.clear()
+    for number in first:
+        _pass_on(number)
+
+
+def _pass_on(number: int) -> None:
+    """Lets a host such as a web server stop too. Python's own handlers would end a program that
+    expects ``work()`` to return, and an event loop has seen the signal already."""
+    handler = signal.getsignal(number)
+    package = str(getattr(getattr(handler, "func", handler), "__module__", "")).split(".")[0]
+    if callable(handler) and package not in ("_signal", "signal", "asyncio", "uvloop"):
+        handler(number, None)
 
 
 def _install() -> bool:
