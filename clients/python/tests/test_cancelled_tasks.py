@@ -126,3 +126,37 @@ def test_a_client_continues_after_cancellations_at_any_time(tmp_path: Path) -> N
 
     with Server(tmp_path, f"--data={tmp_path}/data") as server:
         asyncio.run(main(server))
+
+
+@pytest.mark.parametrize("way", ["subscribe", "work", "close"])
+def test_a_subscription_that_is_cancelled_while_it_begins_costs_nothing(
+    way: str, address: str, name: str
+) -> None:
+    """Neither the only delivery of a message, nor the connection that a put shares."""
+
+    async def subscribe(queue: ringway.aio.Queue) -> None:
+        async with await queue.subscribe():
+            await asyncio.sleep(600)
+
+    async def work(queue: ringway.aio.Queue) -> None:
+        await queue.work(lambda _: None, stop=asyncio.Event())
+
+    async def main() -> None:
+        for iterations in range(100):
+            async with ringway.aio.connect(address) as client:
+                queue = await client.declare(name, deliveries_max=1)
+                await queue.put(b"job")
+                task = asyncio.create_task((work if way == "work" else subscribe)(queue))
+                for _ in range(iterations):
+                    await asyncio.sleep(0)
+                if way == "close":
+                    await client.close()
+                task.cancel()
+                await asyncio.gather(task, return_exceptions=True)
+                if way != "close":
+                    await queue.put(b"job")
+                    assert client.carrier.engine.losses == 0
+
+    asyncio.run(main())
+    with ringway.connect(address) as client:
+        assert client.open(name).stat()["dead_lettered"] == 0

@@ -380,3 +380,47 @@ def test_a_pool_begins_after_the_end_of_the_main_thread(kind: str, address: str,
         threading.Thread(target=work).start()
     """
     assert run("threads", address, name, program) == "job"
+
+
+def test_a_program_that_outlasts_the_signal_of_its_pool_gets_a_warning(
+    address: str, name: str
+) -> None:
+    program = """
+        import logging, signal, ringway.blocking.working
+        ringway.blocking.working.EXIT_SECONDS, warned = 0, threading.Event()
+        logging.getLogger("ringway").addFilter(lambda it: print(it.getMessage()) or warned.set())
+        queue.put("job")
+        queue.work(lambda _: os.kill(os.getpid(), signal.SIGTERM))
+        warned.wait()
+    """
+    assert "the program still runs" in run("threads", address, name, program)
+
+
+@pytest.mark.parametrize("has_thread", [False, True])
+def test_a_child_of_multiprocessing_sends_its_last_acknowledgement(
+    has_thread: bool, address: str, name: str
+) -> None:
+    program = f"""
+        import multiprocessing
+
+        def consume():
+            for _ in (loop := queue.consume()):
+                loop.stop()
+
+        def outlast():
+            threading.main_thread().join()
+            for message in queue.take(wait=50):
+                message.ack()
+
+        def in_thread():
+            queue.stat()
+            threading.Thread(target=outlast).start()
+
+        for _ in range(5):
+            queue.put("job")
+            target = in_thread if {has_thread} else consume
+            (child := multiprocessing.get_context("fork").Process(target=target)).start()
+            child.join()
+        print(queue.stat()["messages"])
+    """
+    assert run("threads", address, name, program) == "0"

@@ -47,7 +47,13 @@ class Pushed:
 
     async def begin(self, timeout: Timeout = None) -> None:
         """Subscribes, and waits for the server's reply."""
-        await self._begin(None, timeout)
+        try:
+            await self._begin(None, timeout)
+        except Exception:
+            raise
+        except BaseException:  # Ctrl-C, or a cancelled task
+            self.close()
+            raise
 
     async def _begin(self, before: Subscription | None, timeout: Timeout) -> None:
         """Replaces the subscription ``before``, unless another caller has done so or closed it."""

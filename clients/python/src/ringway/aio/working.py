@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -35,6 +36,13 @@ if TYPE_CHECKING:
 
 _WRONG = Forbidden | InvalidName | InvalidOption | NotRingway | Unauthorized | UnsupportedVersion
 """Errors that end a pool at its start. Later ones are an operator's mistake that can be undone."""
+EXIT_SECONDS = 5
+"""How long a program may take to end after a signal has ended its pools, before a warning."""
+_STILL_RUNS = (
+    "work() on %s has returned after a signal, but the program still runs: end its other tasks "
+    "then, or send the signal again"
+)
+log = logging.getLogger("ringway")
 
 
 class Working:
@@ -51,7 +59,7 @@ class Working:
         with ExitStack() as stack:
             stack.callback(self._tell, self._pool.end)
             if self._settings.stop is None:
-                stack.enter_context(signals.listening(self._signalled))
+                stack.enter_context(signals.listening(self._signalled, self._unheard))
             self._carrier.tell(self._pool.begin)
             try:
                 await self._follow()
@@ -95,6 +103,10 @@ class Working:
     def _signalled(self, is_second: bool) -> None:
         with suppress(ClientClosed):
             self._carrier.tell_soon(self._pool.drain, is_second)
+
+    def _unheard(self) -> None:
+        warn = partial(log.warning, _STILL_RUNS, self._source.name)
+        self._tell(self._pool.channel.loop.call_later, EXIT_SECONDS, warn)
 
     def _tell(self, do: Callable[..., object], *arguments: Any) -> None:
         """A thread can outlast the client, or its event loop."""

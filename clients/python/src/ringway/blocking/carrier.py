@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import atexit
 import os
+import sys
 import threading
 import time
 import weakref
@@ -305,6 +306,16 @@ class _Running:
 def _close_at_exit(_process: int) -> None:
     """Lets a program that does not close its clients still send its last requests."""
     atexit.register(_end_all)
+    # Before Python 3.13, the children of `multiprocessing` run only its own exit handlers.
+    processes, util = (sys.modules.get(f"multiprocessing.{it}") for it in ("process", "util"))
+    if processes and util and processes.parent_process():
+        util.Finalize(None, _end_all_of_child, exitpriority=0)
+
+
+def _end_all_of_child() -> None:
+    """This runs before the child waits for its threads, which may still need their clients."""
+    if all(it.daemon or it is threading.current_thread() for it in threading.enumerate()):
+        _end_all()
 
 
 def _end_all() -> None:

@@ -48,7 +48,13 @@ class Pushed:
 
     def begin(self, timeout: Timeout = None) -> None:
         """Subscribes, and waits for the server's reply."""
-        self._begin(None, timeout)
+        try:
+            self._begin(None, timeout)
+        except Exception:
+            raise
+        except BaseException:  # Ctrl-C, or a cancelled task
+            self.close()
+            raise
 
     def _begin(self, before: Subscription | None, timeout: Timeout) -> None:
         """Replaces the subscription ``before``, unless another caller has done so or closed it."""

@@ -11,6 +11,7 @@ import struct
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeVar
 
 from ringway.core import requests, settling
@@ -18,6 +19,7 @@ from ringway.core.clusters import OtherCluster
 from ringway.core.codes import GOODBYE, REPLY, Code, Kind
 from ringway.core.fields import Fields
 from ringway.core.frames import FRAME_BYTES_MAX, HEADER, Frame, FrameReader, frame
+from ringway.core.lease import Lease
 from ringway.core.replies import Cluster, Greeting, read_delivery, read_greeting
 from ringway.core.requests import OLDER_HOST
 from ringway.core.subscription import Subscription
@@ -381,7 +383,9 @@ class Link:
             self.waiting.appendleft(Ticket(requests.withdrawal(numbers), waiter))
 
     def is_busy(self) -> bool:
-        """Whether a caller waits for a reply."""
+        """Whether a caller waits for a reply, or a subscription may get messages to return."""
+        if any(ticket.request.kind == Kind.SUBSCRIBE for ticket in self.flight.values()):
+            return True
         return any(not ticket.waiter.done() for ticket in (*self.flight.values(), *self.waiting))
 
     def close(self) -> None:
@@ -456,7 +460,9 @@ class Link:
             raise
         if isinstance(ticket.waiter, Subscription) and not ticket.waiter.closed:
             self.pushes[one.request] = ticket.waiter
-        if ticket.waiter.done():
+        if ticket.request.kind == Kind.SUBSCRIBE and ticket.waiter.done():
+            self._end_unwanted(one.request, ticket.request, value)
+        elif ticket.waiter.done():
             self.unclaimed(ticket.request, value, now)
         else:
             ticket.answer(value)
@@ -466,6 +472,21 @@ class Link:
         undo = request.unclaimed and request.unclaimed(value)
         if undo:
             self.submit(Ticket(undo, Callback()), now)
+
+    def _end_unwanted(self, number: int, request: requests.Request[int], id: int) -> None:
+        """Ends a subscription that was closed before it began. The server pushes until it has
+        confirmed the stop, and these messages return without counting their delivery."""
+        push = Subscription(request, Callback(), lambda it, delivery: Lease(it.queue, delivery))
+        push.id, push.closed, self.pushes[number] = id, True, push
+        forget = partial(self.forget, push)
+
+        def stopped(_: object) -> None:
+            unread = [Ticket(one, Callback()) for one in settling.unread(push.take_back())]
+            end = Ticket(requests.unsubscribe(push.queue, id), Callback(forget, forget))
+            self.submit_first([*unread, end])
+
+        stop = Ticket(requests.credit(push.queue, id, 0), Callback(stopped, forget), is_fence=True)
+        self.submit_first([stop])
 
     def _push_ended(self, push: Subscription, one: Frame, now: float) -> None:
         push.interrupted()

@@ -197,8 +197,7 @@ def subscribe(
     most = _credit(messages, bytes_max)
     numbers = arguments.whole(batch_max, "batch_max"), milliseconds(lease, "lease")
     body = struct.pack("<QIIIIII8x", queue, group, *most, *numbers, arguments.whole(rate, "rate"))
-    end = partial(unsubscribe, queue)
-    return Request(Kind.SUBSCRIBE, body, read_count, partition_of_id(queue), inf, 0, end)
+    return Request(Kind.SUBSCRIBE, body, read_count, partition_of_id(queue), inf)
 
 
 def credit(queue: int, subscription: int, messages: int, bytes_max: int = 0) -> Request[None]:

@@ -15,10 +15,11 @@ _received: list[int] = []
 
 
 @contextmanager
-def listening(listener: Callable[[bool], None]) -> Iterator[None]:
+def listening(listener: Callable[[bool], None], unheard: Callable[[], None]) -> Iterator[None]:
     """Calls ``listener`` with False at the first signal, and with True at the second one. A third
-    one goes to the program's handler, and so does the first one after the last pool has drained. In
-    another thread than the main one, this does nothing."""
+    one goes to the program's handler, and so does the first one after the last pool has drained.
+    Without such a handler, ``unheard`` is called. In another thread than the main one, this does
+    nothing."""
     if not _install():
         yield
         return
@@ -33,17 +34,19 @@ def listening(listener: Callable[[bool], None]) -> Iterator[None]:
         if not _listeners:
             _restore()
             _received.clear()
-    for number in first:
-        _pass_on(number)
+    if first and not _pass_on(first[0]):
+        unheard()
 
 
-def _pass_on(number: int) -> None:
+def _pass_on(number: int) -> bool:
     """Lets a host such as a web server stop too. Python's own handlers would end a program that
     expects ``work()`` to return, and an event loop has seen the signal already."""
     handler = signal.getsignal(number)
     package = str(getattr(getattr(handler, "func", handler), "__module__", "")).split(".")[0]
-    if callable(handler) and package not in ("_signal", "signal", "asyncio", "uvloop"):
-        handler(number, None)
+    if not callable(handler) or package in ("_signal", "signal", "asyncio", "uvloop"):
+        return False
+    handler(number, None)
+    return True
 
 
 def _install() -> bool:
