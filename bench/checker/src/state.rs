@@ -136,11 +136,15 @@ pub(super) struct Group {
 impl Queue {
     /// Returns true if a group was deleted, or may have been.
     pub fn is_removed(&self, group: &Group) -> bool {
-        let unseen = match group.name {
+        group.removed || self.has_unseen_end(group) && !group.counted
+    }
+
+    /// Returns true if a request to delete a group has got no reply.
+    pub fn has_unseen_end(&self, group: &Group) -> bool {
+        match group.name {
             Some(name) => self.ends_unseen.contains(&name),
             None => !self.ends_unseen.is_empty(),
-        };
-        group.removed || unseen && !group.counted
+        }
     }
 }
 

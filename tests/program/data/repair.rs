@@ -368,6 +368,9 @@ fn any_damage_leaves_a_valid_directory_and_is_reported() {
         let (path, bytes) = &files[random.usize(..files.len())];
         let (at, mut noise) = (random.u64(..*bytes), vec![random.u8(..); 1 << random.u8(..10)]);
         let is_bit = round % 4 == 3;
+        // The last write before a kill may look incomplete.
+        let mut after = fs::read(path).unwrap().into_iter().skip(at as usize + 512);
+        let is_at_end = text(path).contains("log-") && after.all(|byte| byte == 0);
         if is_bit {
             noise = vec![fs::read(path).unwrap()[at as usize] ^ (1 << (noise[0] % 8))];
         }
@@ -376,8 +379,7 @@ fn any_damage_leaves_a_valid_directory_and_is_reported() {
         let found = BTreeSet::from_iter(emptied(&new));
         let context = format!("round {round}: {} at {at} of {path:?}: {report}", noise.len());
         assert!(found.is_subset(&put), "{context}");
-        assert!(found == left || report["damaged"][0].is_object(), "{context}");
-        // The last write before a kill may look incomplete.
+        assert!(found == left || is_at_end || report["damaged"][0].is_object(), "{context}");
         let most = if is_bit { 1 } else { 30 };
         let most = if text(path).contains("checkpoint-") { 0 } else { most };
         let missing = left.difference(&found).count();

@@ -116,7 +116,12 @@ impl Checker {
         let sum = |sum: (u64, u64), group: &Group| {
             (sum.0.saturating_add(group.gone), sum.1.saturating_add(group.expired))
         };
-        let (gone, expired) = dead.chain([known]).fold((0, 0), sum);
+        // A crash that undoes the deletion of a group does not bring its figures back.
+        let alike = queue.groups.values().filter(|_| queue.has_unseen_end(known));
+        let own = alike.fold((known.gone, known.expired), |(gone, expired), other| {
+            (gone.max(other.gone), expired.max(other.expired))
+        });
+        let (gone, expired) = dead.fold(own, sum);
         let immortal = missing.iter().filter(|(_, mortal)| !mortal);
         let all = missing.len() as u64;
         let lost = |sentence: String| self.violation(Verdict::Lost, sentence);

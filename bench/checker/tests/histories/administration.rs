@@ -226,6 +226,11 @@ fn a_group_gets_what_it_starts_with() {
         good: the group that misses it may have been removed
         7 c2 gone
 
+        good: a crash has undone its deletion, and only another group has counted what went
+        7 c2 gone
+        9 q1 g0 gone 1
+        9 q1 g65537 gone 0
+
         lost: it was there at the end
         7 c2 gone
         9 q1 g65537 gone 0",
