@@ -63,3 +63,43 @@ def test_a_second_open_loop_gets_an_error(address: str, name: str) -> None:
         loop.run_until_complete(queue.put(b"yes"))
         loop.run_until_complete(client.close())
     assert stored(address, name) == [b"yes"]
+
+
+def test_the_tasks_of_an_async_unit_test_share_its_loop() -> None:
+    program = """if True:
+        import asyncio, ringway, ringway.testing
+        app, lock, order = ringway.Tasks("unit"), asyncio.Lock(), []
+
+        @app.task
+        async def locked(number):
+            order.append(number)
+            async with lock:
+                order.append(number)
+            return number
+
+        @app.task
+        async def nested():
+            return await (await locked.aput(3)).result()
+
+        @app.task(retries=0)
+        async def exits():
+            raise SystemExit
+
+        async def main():
+            with ringway.testing.Pool():
+                await lock.acquire()
+                asyncio.get_running_loop().call_later(0.05, lock.release)
+                jobs = [await locked.aput(1), await locked.aput(2), await nested.aput()]
+                print(await asyncio.gather(*(it.result() for it in jobs)), order)
+                print((await (await exits.aput()).wait()).state)
+                job = await locked.aput(4)
+                async with lock:
+                    try:
+                        await asyncio.wait_for(job.result(), 0.05)
+                    except asyncio.TimeoutError:
+                        print("late")
+                print(await job.result())
+
+        asyncio.run(main())
+    """
+    assert run_plain("", "", program) == "[1, 2, 3] [1, 1, 2, 2, 3, 3]\ndead\nlate\n4"

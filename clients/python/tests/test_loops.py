@@ -383,3 +383,42 @@ def test_a_blocking_client_is_closed_inside_a_coroutine(address: str) -> None:
 
     with pytest.raises(ringway.ClientClosed):
         asyncio.run(use()).ping()
+
+
+def test_an_iterator_that_is_entered_again_after_an_exception(address: str, name: str) -> None:
+    with ringway.connect(address) as client:
+        queue, work = client.declare(name, lease=30), Work()
+        queue.put_many(JOBS)
+        messages = iter(queue.consume(idle=0.3))
+        while True:
+            with suppress(Failed):
+                for message in messages:
+                    work(message)
+                break
+        assert sorted(work.done) == JOBS
+        assert figures(queue) == (3, 0, 0)
+
+
+@pytest.mark.parametrize("waits", [True, False])
+def test_a_task_that_outlasts_its_message_causes_a_warning(
+    waits: bool,
+    address: str,
+    name: str,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def handle(message: ringway.aio.Message) -> None:
+        await asyncio.sleep(0)
+
+    async def main() -> None:
+        async with ringway.aio.connect(address) as client:
+            queue = await client.declare(name)
+            await queue.put_many(JOBS)
+            async for message in queue.consume(idle=0.3):
+                task = asyncio.create_task(handle(message))
+                if waits:
+                    await task
+
+    monkeypatch.setattr("ringway.aio.carrier._looked", -1.0)
+    asyncio.run(main())
+    assert caplog.text.count("passed to tasks") == (not waits)

@@ -43,7 +43,8 @@ class AwaitedJob(aio.JobHandle[T]):
 
     async def wait(self, timeout: Seconds | None = None) -> JobDetails:
         """See :meth:`ringway.JobHandle.wait`."""
-        return self._job.wait(timeout) if substitutes else await super().wait(timeout)
+        wait = getattr(self._job, "wait_in_loop", super().wait)  # that of `ringway.testing`
+        return await wait(timeout)
 
 
 def _awaited(job: Any) -> AwaitedJob[Any]:

@@ -6,6 +6,8 @@ import asyncio
 import threading
 from collections.abc import Callable
 from functools import partial
+from math import inf
+from time import monotonic
 from typing import Any, TypeVar
 
 from ringway.core.deadline import Deadline, Timeout
@@ -17,6 +19,7 @@ from ringway.errors import RingwayError, unpicklable
 from ringway.settings import Settings
 
 T = TypeVar("T")
+_looked = -inf
 
 
 class Carrier:
@@ -104,6 +107,22 @@ class Carrier:
         """Like :meth:`tell`, from any thread or a signal handler."""
         if self._loop:
             self._loop.call_soon_threadsafe(do, *arguments)
+
+    def has_task_for(self, message: object) -> bool:
+        """Whether another task has this message as an argument. Looks at most once a second, since
+        a program may have many tasks and loops."""
+        global _looked
+        if monotonic() - _looked < 1:
+            return False
+        _looked = monotonic()
+        others = asyncio.all_tasks() - {asyncio.current_task()}
+        for frame in filter(None, (getattr(it.get_coro(), "cr_frame", None) for it in others)):
+            code = frame.f_code
+            if any(
+                frame.f_locals.get(it) is message for it in code.co_varnames[: code.co_argcount]
+            ):
+                return True
+        return False
 
     async def sleep(self, seconds: float) -> None:
         """Waits."""

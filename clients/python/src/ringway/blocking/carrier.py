@@ -140,6 +140,10 @@ class Carrier:
 
     tell_soon = tell
 
+    def has_task_for(self, message: object) -> bool:
+        """False: only the asyncio client has tasks."""
+        return False
+
     def sleep(self, seconds: float) -> None:
         """Waits."""
         time.sleep(seconds)

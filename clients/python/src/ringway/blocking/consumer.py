@@ -6,6 +6,7 @@ from __future__ import annotations
 import logging
 import sys
 from contextlib import suppress
+from opcode import opmap
 
 from ringway.blocking.intake import Intake
 from ringway.blocking.message import Message
@@ -15,6 +16,8 @@ from ringway.errors import RingwayError
 log = logging.getLogger("ringway")
 _EXECUTORS = ("concurrent.futures.", "multiprocessing.")
 """Modules that ask for the next message before the work on the last one has ended."""
+_LOOPS = opmap["GET_ITER"], opmap["GET_AITER"]
+"""The instructions with which a ``for`` statement begins."""
 
 
 class Consumer:
@@ -29,17 +32,26 @@ class Consumer:
     def __init__(self, intake: Intake, is_loop: bool = False) -> None:
         self._intake = intake
         self._is_loop = is_loop
+        self._has_looked = False
         self._current: Message | None = None
 
     def __iter__(self) -> Consumer:
-        if str(sys._getframe(1).f_globals.get("__name__")).startswith(_EXECUTORS):
+        caller = sys._getframe(1)
+        if str(caller.f_globals.get("__name__")).startswith(_EXECUTORS):
             log.warning(
                 "an executor acknowledges the messages of consume() before their work, so those "
                 "whose work fails are lost: use queue.work(handler, concurrency=N)"
             )
+        if self._is_loop and self._current and caller.f_code.co_code[caller.f_lasti] in _LOOPS:
+            # Another `for` statement begins, so the last one was left within its body.
+            current, self._current = self._current, None
+            self._intake.give_back(current)
         return self if self._is_loop else Consumer(self._intake, is_loop=True)
 
     def __next__(self) -> Message:
+        if self._current and self._is_loop and not self._has_looked:
+            self._has_looked = True
+            self._intake.warn_if_handed_over(self._current)
         self._finish()
         self._current = self._intake.next()
         if self._current is None:

@@ -76,6 +76,14 @@ class Intake:
         if self._asked:
             self._carrier.tell_soon(self._carrier.engine.release, self._asked)
 
+    def warn_if_handed_over(self, message: Message) -> None:
+        """Warns if a loop has left the work on a message to a task."""
+        if not message.settled and self._carrier.has_task_for(message):
+            log.warning(
+                "a loop of consume() acknowledges messages that it has passed to tasks, so those "
+                "whose work fails are lost: use queue.work(handler, concurrency=N)"
+            )
+
     def hand_over(self, message: Message) -> bool:
         """Removes a message from ``in_hand``. Returns False if it was not there."""
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import sys
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -28,14 +29,15 @@ from ringway.putting import NewJob
 from ringway.tasks import Tasks
 from ringway.testing.jobs import job
 from ringway.testing.queue import FINISHED, Entry, Queue
-from ringway.testing.threads import Interrupts, in_thread, outside_of_loop, serving_queries
+from ringway.testing.threads import Interrupts, at_once, in_thread, outside_of_loop, serving_queries
 from ringway.testing.transactions import Commits, committing
 from ringway.worker.answers import inner, summary
+from ringway.worker.databases import DJANGO
 
 RUNS_MAX = 100_000
 """Attempts of one run or wait. The clock skips delays, so a task that puts itself never ends."""
 THREAD_POLL_SECONDS = 0.005
-"""How often a wait looks at a job that another thread runs."""
+"""How often a wait looks at a job that another thread, or another wait, runs."""
 
 
 @dataclass
@@ -80,6 +82,7 @@ class Pool:
         self._skipped_seconds = 0.0
         self._substitute = partial(_Outlet, self)
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._awaited_attempts = 0
 
     def __enter__(self) -> Pool:
         tasks.substitutes.append(self._substitute)
@@ -126,20 +129,28 @@ class Pool:
 
     def _run(self, skips_time: bool) -> None:
         for _ in range(RUNS_MAX):
-            if (entry := self._run_next()) is None:
+            if (entry := at_once(self._run_next(in_loop=False))) is None:
                 if not (skips_time and self._skip_to_change(inf)):
                     return
             elif entry.state == "dead":
                 raise self._origins[entry][1].exceptions[-1]
         raise RuntimeError("the tasks put jobs without end: ask for the result of one instead")
 
-    def _wait(self, entry: Entry, seconds: float) -> None:
-        """Runs jobs until this one has finished, or the clock has moved by ``seconds``."""
+    async def _wait(self, entry: Entry, seconds: float, in_loop: bool) -> None:
+        """Runs jobs until this one has finished, or the clock has moved by ``seconds``. Only with
+        ``in_loop`` is anything awaited: async tasks then run in the loop of the caller."""
+        is_of_task = hooks.finisher.get() == self._finish
         end = self._tick() + seconds
         for _ in range(RUNS_MAX):
-            while entry.state in ("running", "cancelling") and self._tick() < end:
-                time.sleep(THREAD_POLL_SECONDS)  # another thread runs it
-            if entry.state in FINISHED or (self._run_next() and self._tick() >= end):
+            while self._tick() < end and (
+                entry.state in ("running", "cancelling")
+                or (in_loop and self._awaited_attempts and not is_of_task)
+            ):
+                if in_loop:
+                    await asyncio.sleep(THREAD_POLL_SECONDS)
+                else:
+                    time.sleep(THREAD_POLL_SECONDS)  # noqa: ASYNC251 - this caller is not in a loop
+            if entry.state in FINISHED or (await self._run_next(in_loop) and self._tick() >= end):
                 return
             if entry.state not in FINISHED and not self._has_ready():
                 if self._skip_to_change(end):
@@ -175,7 +186,7 @@ class Pool:
     def _has_ready(self) -> bool:
         return any(queue.next_ready() for queue in self._queues.values())
 
-    def _run_next(self) -> Entry | None:
+    async def _run_next(self, in_loop: bool) -> Entry | None:
         """Makes one attempt at the next job of the queue that has waited longest."""
         self._tick()
         ready = [(it, queue) for queue in self._queues.values() if (it := queue.next_ready())]
@@ -183,10 +194,18 @@ class Pool:
             return None
         entry, queue = min(ready, key=lambda it: it[0].put)
         with Interrupts() as interrupts:
-            outside_of_loop(partial(self._attempt, queue, entry, interrupts))
+            attempt = self._attempt(queue, entry, interrupts, in_loop)
+            if in_loop:
+                await attempt
+            else:
+                outside_of_loop(partial(at_once, attempt))
+        if interrupts.is_cancelled:
+            raise asyncio.CancelledError
         return entry
 
-    def _attempt(self, queue: Queue, entry: Entry, interrupts: Interrupts) -> None:
+    async def _attempt(
+        self, queue: Queue, entry: Entry, interrupts: Interrupts, in_loop: bool
+    ) -> None:
         app, put = self._origins[entry]
         queue.begin(entry)
         delivery = job(
@@ -201,9 +220,12 @@ class Pool:
             cancelled=lambda: entry.state == "cancelling",
         )
         token = hooks.finisher.set(self._finish)
+        self._awaited_attempts += in_loop
         try:
             with committing():
                 result = app(delivery)
+                if in_loop and not isinstance(result, str):
+                    result = await interrupts.run_in_loop(result)
                 finish = partial(self._finish, result)
                 text = result if isinstance(result, str) else serving_queries(finish)
         except BaseException as raised:
@@ -221,6 +243,7 @@ class Pool:
         else:
             queue.complete(entry, text, self._tick())
         finally:
+            self._awaited_attempts -= in_loop
             hooks.finisher.reset(token)
 
     def _finish(self, awaitable: Any) -> Any:
@@ -295,7 +318,10 @@ class _Outlet:
         return entry.shown()
 
     def wait_for_job(self, wait: dict[str, Any], timeout: Timeout) -> Any:
-        self._pool._wait(entry := self._queue.find(wait["id"]), wait["wait_ms"] / 1000)
+        return at_once(self.wait(wait["id"], wait["wait_ms"] / 1000, in_loop=False))
+
+    async def wait(self, id: str, seconds: float, in_loop: bool) -> Any:
+        await self._pool._wait(entry := self._queue.find(id), seconds, in_loop)
         return entry.shown()
 
     def sleep(self, seconds: float) -> None:
@@ -307,11 +333,19 @@ class _Handle(JobHandle[Any]):
 
     def __init__(self, outlet: _Outlet, id: Label) -> None:
         super().__init__(outlet, id, read_result)
+        self._outlet = outlet
 
     def wait(self, timeout: Seconds | None = None) -> JobDetails:
+        return at_once(self._wait_until_finished(timeout, in_loop=False))
+
+    async def wait_in_loop(self, timeout: Seconds | None) -> JobDetails:
+        """With Django, tasks need the thread that has the transaction of the test."""
+        return await self._wait_until_finished(timeout, in_loop=DJANGO not in sys.modules)
+
+    async def _wait_until_finished(self, timeout: Seconds | None, in_loop: bool) -> JobDetails:
         seconds = inf if timeout is None else arguments.forever(timeout, "timeout")
         self.details()  # the id may belong to another task or tenant by now
-        job = read_job(self._queue.wait_for_job({"id": self.id, "wait_ms": seconds * 1000}, None))
+        job = read_job(await self._outlet.wait(self.id, seconds, in_loop))
         if not job.finished:
             why = f", after {job.errors[-1].error}" if job.errors else ""
             raise DeadlineExceeded(f"{self!r} is still {job.state}{why}", Fate.UNKNOWN)

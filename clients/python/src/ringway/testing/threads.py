@@ -6,7 +6,7 @@ import asyncio
 import signal
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from importlib import import_module
@@ -28,6 +28,16 @@ def in_thread(work: Callable[..., T], *arguments: Any) -> T:
 
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(copy_context().run, call).result()
+
+
+def at_once(work: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that awaits nothing."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    raise AssertionError("only a wait in the loop of a test is suspended")
 
 
 def outside_of_loop(work: Callable[[], None]) -> None:
@@ -62,7 +72,7 @@ class Interrupts:
     """Within its ``with`` block, tells Ctrl-C from a KeyboardInterrupt that a task raises."""
 
     def __enter__(self) -> Interrupts:
-        self._has_come = False
+        self._has_come = self.is_cancelled = False
         self._handler: Any = signal.getsignal(signal.SIGINT)
         if callable(self._handler) and threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGINT, self._note)
@@ -77,6 +87,29 @@ class Interrupts:
         if isinstance(error, KeyboardInterrupt):
             return self._has_come
         return any(kind.__module__ == "_pytest.outcomes" for kind in type(error).__mro__)
+
+    async def run_in_loop(self, work: Awaitable[T]) -> T:
+        """Runs a task in the loop of the test. ``is_cancelled`` tells a cancellation of the test
+        from one that the task raises."""
+
+        async def outcome() -> tuple[Any, BaseException | None]:
+            try:
+                return await work, None
+            except BaseException as error:  # an event loop would end at some of these
+                return None, error
+
+        task = asyncio.ensure_future(outcome())
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            self.is_cancelled = True
+            task.cancel()
+            raise
+        result: T
+        result, error = task.result()
+        if error:
+            raise error
+        return result
 
     def _note(self, *arguments: Any) -> None:
         self._has_come = True
