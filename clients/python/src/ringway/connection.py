@@ -17,13 +17,9 @@ class Connection:
     to the reason why the connection has ended."""
 
     def __init__(
-        self,
-        loop: Loop,
-        connected: socket.socket,
-        received: Callable[[bytes], None],
-        writable: Callable[[], None],
+        self, loop: Loop, received: Callable[[bytes], None], writable: Callable[[], None]
     ) -> None:
-        self.socket = connected
+        self.socket: socket.socket | None = None
         self.transport: Transport | None = None
         self.can_write = True
         self.cause: Exception | None = None

@@ -250,7 +250,7 @@ class Endpoint:
 
     def forsake(self) -> None:
         """Ends the connection after the event loop was closed."""
-        if self._connection:
+        if self._connection and self._connection.socket:
             self._connection.socket.close()
 
     def _set_timers(self) -> None:
@@ -502,13 +502,14 @@ class Endpoint:
                 connected = await reach(self._loop, targets)
             except OSError as error:
                 raise refusal or error from None
-            connection = Connection(self._loop, connected, self.received, self.wake)
+            connection = Connection(self._loop, self.received, self.wake)
+            connection.socket = connected
             self._connection = connection
             try:
                 # One address of a name may lead to another service, or to a host that hangs or is
                 # no member of its cluster, so the next one is tried.
                 limit = GREETING_SECONDS if targets else None
-                await within(self._loop, self._greet(connection), limit)
+                await within(self._loop, self._greet(connection, connected), limit)
                 return
             except (RingwayError, OSError, Late) as error:
                 if isinstance(error, Unauthorized | UnsupportedVersion | OtherCluster):
@@ -523,7 +524,7 @@ class Endpoint:
         if connection:
             connection.close()
 
-    async def _greet(self, connection: Connection) -> None:
+    async def _greet(self, connection: Connection, connected: socket.socket) -> None:
         tls = self._settings.tls
         if tls:
             from ringway.tls import current
@@ -532,7 +533,7 @@ class Endpoint:
         # The certificates of all shards must have the name of the host that the program gave.
         name = host_and_port(self._hosts[0])[0] if tls else None
         await self._loop.create_connection(
-            lambda: connection, sock=connection.socket, ssl=tls, server_hostname=name
+            lambda: connection, sock=connected, ssl=tls, server_hostname=name
         )
         if connection.is_to_itself():
             raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
