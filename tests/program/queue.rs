@@ -108,6 +108,20 @@ fn an_empty_queue_is_code_1_and_no_output() {
 }
 
 #[test]
+fn a_default_group_that_was_created_again_is_the_default() {
+    let server = Server::start(&["--shards", "2"]);
+    for (name, flags) in [("plain", &[][..]), ("spread", &["--spread", "2"])] {
+        server.queue(&[&["declare", name], flags].concat()).well();
+        server.queue(&["group", "create", name, "audit"]).well();
+        server.queue(&["group", "delete", name, "default"]).well();
+        server.queue(&["put", name, "a"]).well();
+        assert!(server.queue(&["take", name]).one_line(1).contains("no group"));
+        server.queue(&["group", "create", name, "default", "--start", "earliest"]).well();
+        assert_eq!(server.queue(&["take", name, "--ack", "--wait", "10s"]).well(), "a\n");
+    }
+}
+
+#[test]
 fn errors_are_one_line_with_a_remedy() {
     let server = served();
     for (arguments, code, named) in [

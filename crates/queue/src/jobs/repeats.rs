@@ -206,7 +206,8 @@ impl Store {
         let (queue, id) = (self.catalog.at(flow.slot() as u32), id.as_bytes());
         let slot =
             queue.keys.as_ref().and_then(|keys| keys.names.find(keys.names.hash_of(Some(id))));
-        let waits = |slot| queue.groups.get(0).is_some_and(|group| group.keys.needed(slot) > 0);
+        let group = queue.groups.default_group();
+        let waits = |slot| group.is_some_and(|(_, group)| group.keys.needed(slot) > 0);
         slot.is_some_and(waits)
             || queue.known_jobs().is_some_and(|jobs| jobs.has_unfinished(jobs.hash(id)))
     }

@@ -105,7 +105,7 @@ impl Store {
 
     /// Returns true if the default group of a queue gets no messages, because of a pause.
     pub(crate) fn is_stopped(&self, id: QueueId) -> bool {
-        let is_paused = |queue: &Queue| queue.groups.get(0).is_some_and(|group| group.paused);
+        let is_paused = |queue: &Queue| queue.groups.default_group().is_some_and(|it| it.1.paused);
         self.catalog.get(id).is_ok_and(|queue| queue.pause.takes || is_paused(queue))
     }
 

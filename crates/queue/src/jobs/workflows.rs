@@ -303,7 +303,8 @@ impl Store {
         let (slot, is_stopped) = (queue.slot() as u32, self.is_stopped(queue));
         let Some(entry) = self.workflows.lend(&mut self.catalog, slot) else { return Vec::new() };
         let flow = self.catalog.at(slot);
-        let is_behind = is_stopped || flow.groups.get(0).is_some() && flow.logs.ready(0) > 0;
+        let group = flow.groups.default_group();
+        let is_behind = is_stopped || group.is_some_and(|(group, _)| flow.logs.ready(group) > 0);
         entry.rests_until_ms = now.ms() + if is_stopped { PAUSED_MS } else { is_behind.into() };
         entry.is_resumed |= !is_behind;
         let (findings, is_due) =

@@ -18,8 +18,6 @@ use crate::state::groups::GroupSlot;
 use crate::state::leases::{Consumer, End, Lease, Taker, Terms};
 use crate::store::Store;
 
-/// The index of the default group.
-const GROUP: usize = 0;
 /// A message that was taken again is looked for in so many of the newest leases.
 const SEARCHED_LEASES_MAX: usize = 4_096;
 /// So many entries of ended leases never cause the table of own leases to be cleaned.
@@ -60,7 +58,7 @@ impl Store {
         now: Now,
     ) -> Result<(Found, Option<Leased>), Rejection> {
         let (queue, slot, sequence) = (self.catalog.get(id)?, id.slot() as u32, wanted.sequence);
-        queue.groups.find(GroupId::DEFAULT)?;
+        let holder = GroupSlot { slot, group: queue.groups.find(GroupId::DEFAULT)?.0 };
         let priority = Some(priority_of(sequence)).filter(|priority| *priority < SCHEDULED);
         let log = priority.and_then(|it| queue.logs.get(it));
         if log.is_none_or(|log| sequence >= log.next_sequence())
@@ -68,12 +66,12 @@ impl Store {
         {
             return Ok((Found::Gone, None));
         }
-        let mut leased = self.find_leased(slot, wanted);
+        let mut leased = self.find_leased(holder, wanted);
         if leased.is_none() && wanted.step != Step::Show {
-            leased = self.lease_overdue(slot, wanted, now)?;
+            leased = self.lease_overdue(holder, wanted, now)?;
         }
         if leased.is_none() && wanted.only_delivery.is_none() && wanted.step != Step::Show {
-            leased = self.lease_after_expiry(slot, sequence, now)?;
+            leased = self.lease_after_expiry(holder, sequence, now)?;
         }
         let Some((lease, index)) = leased else { return Ok((Found::Late, None)) };
         let held = self.leases.slot(lease).expect("it was found");
@@ -155,7 +153,7 @@ impl Store {
         lease_ms: u32,
         now: Now,
     ) -> Result<(), Rejection> {
-        let Lease { queue, unsettled, .. } = self.leases[held];
+        let Lease { queue, group, unsettled, .. } = self.leases[held];
         if unsettled > 1 {
             held = self.split_lease(held, index, one, now)?;
             self.note_own_lease(held);
@@ -165,22 +163,23 @@ impl Store {
         }
         self.end_lease(held, End::GivenBack(now));
         let queue = self.catalog.at_mut(queue);
-        queue.groups.at_mut(GROUP).counters.nacks += 1;
+        queue.groups.at_mut(group.into()).counters.nacks += 1;
         queue.check();
         self.stir(id, now.ns);
-        self.offer(id, GROUP);
+        self.offer(id, group.into());
         Ok(())
     }
 
     /// Finds a message in the lease of its delivery, or in its own one.
-    fn find_leased(&mut self, slot: u32, wanted: &Delivered) -> Option<Leased> {
+    fn find_leased(&mut self, holder: GroupSlot, wanted: &Delivered) -> Option<Leased> {
+        let GroupSlot { slot, group } = holder;
         let within = |store: &Self, lease| {
             let lease = &store.leases[store.leases.slot(lease)?];
-            let is_of_group = lease.queue == slot && usize::from(lease.group) == GROUP;
+            let is_of_group = lease.queue == slot && usize::from(lease.group) == group;
             lease.place_of(wanted.sequence).filter(|_| is_of_group)
         };
         within(self, LeaseId(wanted.lease)).or_else(|| {
-            let own = *self.own_leases(slot).get(&wanted.sequence)?;
+            let own = *self.own_leases(holder).get(&wanted.sequence)?;
             within(self, own)
         })
     }
@@ -188,28 +187,29 @@ impl Store {
     /// Leases a message again whose last delivery is overdue.
     fn lease_overdue(
         &mut self,
-        slot: u32,
+        holder @ GroupSlot { slot, group }: GroupSlot,
         wanted: &Delivered,
         now: Now,
     ) -> Result<Option<Leased>, Rejection> {
         self.check_lease_room()?;
         let queue = self.catalog.at_mut(slot);
         let is_last = wanted.only_delivery.is_none_or(|it| it >= queue.options.deliveries_max);
-        let delayed = queue.groups.at_mut(GROUP).delayed.as_mut().filter(|_| is_last);
+        let delayed = queue.groups.at_mut(group).delayed.as_mut().filter(|_| is_last);
         let one = delayed.and_then(|it| it.remove_overdue(&self.segments, wanted.sequence));
         Ok(one.map(|one| {
-            let held = self.lease_returned(slot, one, now);
+            let held = self.lease_returned(holder, one, now);
             self.give_to_receiver(held, 0);
             (self.leases[held].id, 0)
         }))
     }
 
     /// Creates a lease for a message that has just left the waiting ones, and returns its slot.
-    fn lease_returned(&mut self, slot: u32, one: Piece, now: Now) -> u32 {
+    fn lease_returned(&mut self, holder: GroupSlot, one: Piece, now: Now) -> u32 {
+        let GroupSlot { slot, group } = holder;
         let queue = self.catalog.at_mut(slot);
-        queue.groups.at_mut(GROUP).leased += 1;
-        queue.charge(&mut self.segments, GROUP, &[one], true, now);
-        let held = self.lease_alone(GroupSlot { slot, group: GROUP }, Consumer::NONE, one, now);
+        queue.groups.at_mut(group).leased += 1;
+        queue.charge(&mut self.segments, group, &[one], true, now);
+        let held = self.lease_alone(holder, Consumer::NONE, one, now);
         self.note_own_lease(held);
         held
     }
@@ -218,22 +218,22 @@ impl Store {
     /// a later delivery.
     fn lease_after_expiry(
         &mut self,
-        slot: u32,
+        holder @ GroupSlot { slot, group }: GroupSlot,
         sequence: u64,
         now: Now,
     ) -> Result<Option<Leased>, Rejection> {
         self.check_lease_room()?;
         let queue = self.catalog.at_mut(slot);
-        let cursor = queue.logs.of_mut(sequence).cursors.at_mut(GROUP);
+        let cursor = queue.logs.of_mut(sequence).cursors.at_mut(group);
         let was_delivered = cursor
             .returned_from(&self.segments, sequence)
             .next()
             .is_some_and(|it| it.deliveries > 0);
         if was_delivered && let Some(one) = cursor.remove_returned(&self.segments, sequence) {
-            let held = self.lease_returned(slot, one, now);
+            let held = self.lease_returned(holder, one, now);
             return Ok(Some((self.leases[held].id, 0)));
         }
-        let leases = self.leases.of_group(queue.groups.at(GROUP).leases);
+        let leases = self.leases.of_group(queue.groups.at(group).leases);
         Ok(leases.take(SEARCHED_LEASES_MAX).find_map(|lease| lease.place_of(sequence)))
     }
 
@@ -266,15 +266,15 @@ impl Store {
     }
 
     fn note_own_lease(&mut self, held: u32) {
-        let Lease { id, queue, first, .. } = self.leases[held];
-        self.own_leases(queue).insert(first.sequence, id);
+        let Lease { id, queue, group, first, .. } = self.leases[held];
+        self.own_leases(GroupSlot { slot: queue, group: group.into() }).insert(first.sequence, id);
     }
 
     /// Returns the table of own leases. Builds it from the leases of the group if it is missing, or
     /// if most of its entries have ended.
-    fn own_leases(&mut self, slot: u32) -> &mut BTreeMap<u64, LeaseId> {
+    fn own_leases(&mut self, GroupSlot { slot, group }: GroupSlot) -> &mut BTreeMap<u64, LeaseId> {
         let queue = self.catalog.at_mut(slot);
-        let (first, leased) = (queue.groups.at(GROUP).leases, queue.groups.at(GROUP).leased);
+        let (first, leased) = (queue.groups.at(group).leases, queue.groups.at(group).leased);
         let table = &mut queue.featured().own_leases;
         table.take_if(|table| table.len() > 2 * leased as usize + ENDED_MIN);
         table.get_or_insert_with(|| {

@@ -40,11 +40,12 @@ impl Store {
     pub fn is_next_cold(&mut self, queue: QueueId) -> bool {
         let Self { catalog, segments, .. } = self;
         let Ok(queue) = catalog.get_mut(queue) else { return false };
-        if segments.outlined == 0 || queue.groups.get(0).is_none() || queue.offered(0) == 0 {
+        let Some((group, _)) = queue.groups.default_group() else { return false };
+        if segments.outlined == 0 || queue.offered(group) == 0 {
             return false;
         }
         let mut priorities = queue.logs.urgent_first();
-        priorities.any(|it| queue.logs.at_mut(it).next_in_memory(segments, 0, Budget::ONE) == 0)
+        priorities.any(|it| queue.logs.at_mut(it).next_in_memory(segments, group, Budget::ONE) == 0)
     }
 
     /// Frees the memory of a candidate, unless it is new since it last was one.

@@ -79,16 +79,17 @@ impl Store {
 
     /// Returns the number of overdue messages.
     pub fn count_overdue(&self, id: QueueId) -> Result<u64, Rejection> {
-        let group = self.catalog.get(id)?.groups.get(0);
-        Ok(group.and_then(|it| it.delayed.as_deref()).map_or(0, |delayed| delayed.overdue))
+        let group = self.catalog.get(id)?.groups.default_group();
+        Ok(group.and_then(|it| it.1.delayed.as_deref()).map_or(0, |delayed| delayed.overdue))
     }
 
     /// Turns the overdue messages of a queue into dead letters, because a consumer asks for more.
     #[inline(never)]
     pub fn end_overdue(&mut self, id: QueueId, now: Now) {
-        let (holder, mut ended) = (GroupSlot { slot: id.slot() as u32, group: 0 }, 0);
+        let found = self.catalog.get(id).ok().and_then(|queue| queue.groups.default_group());
+        let Some((group, _)) = found else { return };
+        let (holder, mut ended) = (GroupSlot { slot: id.slot() as u32, group }, 0);
         while let Ok(queue) = self.catalog.get_mut(id)
-            && queue.groups.get(holder.group).is_some()
             && let Some(delayed) = &mut queue.groups.at_mut(holder.group).delayed
             && let Some(piece) = delayed.take_overdue()
         {

@@ -307,7 +307,11 @@ impl Store {
     /// Refuses consumers that would take the results of steps away from a workflow.
     #[inline]
     pub fn check_consumer(&self, queue: QueueId, group: GroupId) -> Result<(), Rejection> {
-        if !self.workflows.all.is_empty() && group == GroupId::DEFAULT && self.has_workflow(queue) {
+        let is_default = |it: &Queue| it.groups.find(group).is_ok_and(|(_, it)| it.name.is_none());
+        if !self.workflows.all.is_empty()
+            && self.has_workflow(queue)
+            && self.catalog.get(queue).is_ok_and(is_default)
+        {
             let sentence = "the workflow itself takes the messages of this queue: browse them, or \
                 create another group";
             return Err(Rejection::new(Code::InvalidOption, sentence));

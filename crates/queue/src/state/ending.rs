@@ -160,7 +160,7 @@ impl Queue {
     /// Returns true if the end of a message in a group concerns its caller. Other groups than the
     /// default group only get copies, unless the queue has no default group.
     pub fn answers(&self, group: usize) -> bool {
-        group == 0 || self.groups.get(0).is_none()
+        self.groups.default_group().is_none_or(|(default, _)| default == group)
     }
 
     /// Schedules an error for the caller of each of these messages.

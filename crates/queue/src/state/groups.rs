@@ -231,7 +231,20 @@ impl Groups {
     pub fn find(&self, group: GroupId) -> Result<(usize, &Group), Rejection> {
         let index = (group.0 % GROUPS_PER_QUEUE_MAX) as usize;
         let found = self.get(index).filter(|found| found.id == group);
-        found.map(|found| (index, found)).ok_or(NO_SUCH_GROUP)
+        found.map_or_else(|| self.find_later_default(group), |found| Ok((index, found)))
+    }
+
+    /// Clients do not ask for the number of the default group. So that number also names a default
+    /// group that was created again.
+    #[cold]
+    fn find_later_default(&self, group: GroupId) -> Result<(usize, &Group), Rejection> {
+        let found = self.iter().find(|(_, it)| group == GroupId::DEFAULT && it.name.is_none());
+        found.ok_or(NO_SUCH_GROUP)
+    }
+
+    /// Returns the default group and its index, unless it was deleted.
+    pub fn default_group(&self) -> Option<(usize, &Group)> {
+        self.find(GroupId::DEFAULT).ok()
     }
 
     /// Returns the index of the group with this name.

@@ -1,6 +1,7 @@
 //! Steps on one message of a delivery, as the receipts of SQS name it.
 
 use ringway_jobs::queues::{Delivered, Found, Step};
+use ringway_protocol::request::{GroupFlags, Start};
 use ringway_protocol::{LeaseId, QueueId, QueueOptions};
 
 use super::stage::Stage;
@@ -20,4 +21,25 @@ fn a_receipt_acts_only_on_its_own_message_and_queue() {
     assert!(matches!(give_back_first(&mut stage, other, lease), Found::Late));
     assert!(matches!(give_back_first(&mut stage, own, lease), Found::Done { .. }));
     assert_eq!(stage.payloads(own, 2), ["a"]);
+}
+
+#[test]
+fn receipts_follow_a_default_group_that_was_created_again() {
+    let mut stage = Stage::new();
+    let queue = stage.declare("jobs", QueueOptions::default());
+    let create = |stage: &mut Stage, name| {
+        let flags = GroupFlags::default();
+        stage.store.create_group(queue, name, Start::Earliest, flags, stage.now).unwrap().0
+    };
+    create(&mut stage, "audit");
+    stage.store.delete_group(queue, "default").unwrap();
+    // It gets the place of the deleted group.
+    let other = create(&mut stage, "other");
+    create(&mut stage, "default");
+    stage.put(queue, &["a", "b"]);
+    let (foreign, _) = stage.take_for_group(queue, other, 2);
+    assert!(matches!(give_back_first(&mut stage, queue, foreign), Found::Late));
+    let (lease, _) = stage.take(queue, 2);
+    assert!(matches!(give_back_first(&mut stage, queue, lease), Found::Done { .. }));
+    assert_eq!(stage.payloads(queue, 2), ["a"]);
 }
