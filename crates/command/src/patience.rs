@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ringway_client::{Error, Options};
+use ringway_client::{Code, Error, Options};
 
 use crate::terminal;
 use crate::units::Span;
@@ -15,6 +15,8 @@ const LISTENS_WITHIN: Duration = Duration::from_secs(1);
 /// How long a server that listens may take until it answers.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The pause after a host has refused, because its cluster does not serve yet.
+const ASK_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Args, Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "clap would print it as the purpose of each command")]
@@ -65,6 +67,13 @@ impl Patience {
                             terminal::line(&address),
                         );
                     }
+                }
+                // Only on request, since a cluster can be without a leader for long.
+                Err(error)
+                    if error.code() == Some(Code::Draining)
+                        && began.elapsed() < self.or(Duration::ZERO) =>
+                {
+                    std::thread::sleep(ASK_EVERY);
                 }
                 connected => return connected,
             }

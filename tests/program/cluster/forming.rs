@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::{Cluster, until};
-use crate::command::{Finished, Server, without_settings};
+use crate::command::{Finished, Server, run, without_settings};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -73,6 +73,24 @@ fn the_queues_of_one_single_host_are_kept_and_those_of_two_are_not_touched() {
     cluster.start(1);
     until("they serve", || (0..3).all(|host| cluster.ask(host, "ls").code == Some(0)));
     assert_eq!(cluster.server(0).queue(&["take", "jobs", "--ack"]).well(), "of 2\n");
+}
+
+#[test]
+fn a_command_with_a_connect_timeout_waits_for_the_cluster() {
+    let mut cluster = Cluster::new(&[]);
+    let list = [0, 1].map(|host| cluster.ip(host)).join(",");
+    cluster.flags = vec![format!("--cluster-hosts={list}")];
+    cluster.start(0);
+    let address = cluster.ip(0);
+    let declare = |timeout| {
+        run(&["queue", "declare", "jobs", "--address", &address, "--connect-timeout", timeout])
+    };
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| declare("1m"));
+        assert_eq!(declare("1s").code, Some(1));
+        cluster.start(1);
+        waiting.join().expect("it has run").well();
+    });
 }
 
 #[test]
