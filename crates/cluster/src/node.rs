@@ -12,6 +12,7 @@
 //! | `offering` | how a further group offers its partitions for a layout of group 0 |
 //! | `handover` | moves the lead to another host |
 //! | `peers` | what the node knows of other hosts |
+//! | `restored` | how a host from a backup votes |
 //! | `callers` | hosts outside of the cluster |
 //! | `members` | how the leader adds and removes hosts |
 //! | `checkpoints`, `transfer` | when checkpoints are written; how a follower gets the leader's |
@@ -31,6 +32,7 @@ mod mending;
 mod offering;
 mod pacing;
 mod peers;
+mod restored;
 mod room;
 mod sharers;
 mod standby;
@@ -160,6 +162,8 @@ pub struct Node {
     roster: Roster,
     /// Why this host takes no part in its cluster.
     excluded: Option<Rejection>,
+    /// Whether it has started from a backup, and has not caught up since.
+    is_restored: bool,
     /// Whether the directory has queues that were stored without a cluster.
     has_own_queues: bool,
     writes_at_start: u64,
@@ -223,6 +227,9 @@ impl Node {
         Ok(Self {
             has_own_queues: log.checkpoint.is_none()
                 && folder.files()?.iter().any(|it| is_own(&it.header)),
+            is_restored: config.group == 0
+                && roster.cluster != 0
+                && restored::is_restored(&folder)?,
             writes_at_start: log.files.writes,
             core: consensus::start(id, log),
             standby: standby::Standby::new(config.run),
@@ -332,6 +339,7 @@ impl Node {
         self.append_if_wanted();
         self.remind_leader();
         self.tick_core();
+        self.end_restore();
         self.report_to_peers();
         self.renew_connections();
         self.refill_pace();

@@ -30,6 +30,10 @@ pub const OUTDATED: Rejection = unavailable(
     "the data directory of this host has lost changes that it had confirmed: start the host with \
      an empty one, and run `ringway cluster join`; `recover` restores a lost cluster from it",
 );
+pub const RESTORED: Rejection = unavailable(
+    "this host has started from a backup and waits for all members, since one may have newer data: \
+     start them; if they are lost, see `ringway cluster recover`",
+);
 pub const MOVED: Rejection = unavailable(
     "the data directory belongs to a member with another --cluster-listen: use its address, or \
      join with an empty directory and remove the old address with `ringway cluster leave`; \

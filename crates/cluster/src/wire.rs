@@ -248,6 +248,9 @@ pub struct Report {
     /// The counters of its process, so that the metrics of each host show all of them.
     #[prost(message, repeated, tag = 46)]
     pub counters: Vec<ringway_gateway::resources::Counter>,
+    /// Whether it has started from a backup, and has not caught up since.
+    #[prost(bool, tag = 47)]
+    pub is_restored: bool,
 }
 
 /// What the leader holds against a member. The next leader continues with it.

@@ -52,6 +52,7 @@ pub struct Folder {
     lock: File,
     timeline: Timeline,
     restored_ms: u64,
+    was_backup: bool,
 }
 
 impl Folder {
@@ -96,6 +97,7 @@ impl Folder {
             create(path, SETTINGS, &header.encode())?;
         }
         let mut folder = Self::open_existing(path)?;
+        folder.was_backup = path.join(BACKUP_MARK).exists();
         folder.restored_ms = note_restore(path, now_ms);
         for left in folder.names()?.into_iter().filter(|name| is_unfinished(name)) {
             // It may have been a reserve, whose room a full disk would not give back.
@@ -150,6 +152,7 @@ impl Folder {
             lock,
             timeline: Timeline::default(),
             restored_ms: 0,
+            was_backup: false,
         }
     }
 
@@ -228,6 +231,11 @@ impl Folder {
     /// Returns when a server first started with this backup, in milliseconds since 1970, or 0.
     pub fn restored_ms(&self) -> u64 {
         self.restored_ms
+    }
+
+    /// Returns true if this is the first start with a backup.
+    pub fn was_backup(&self) -> bool {
+        self.was_backup
     }
 
     /// Returns the id of the directory.

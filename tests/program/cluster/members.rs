@@ -1,6 +1,7 @@
 //! Hosts join, leave and are replaced, and operators make mistakes.
 
 use std::fs;
+use std::path::Path;
 
 use super::{Cluster, ask, until};
 use crate::command::{Server, run};
@@ -71,6 +72,60 @@ fn a_cluster_that_is_recovered_from_a_backup_repeats_no_sequence() {
     cluster.kill(0);
     cluster.start(0);
     assert_eq!(put(&cluster), sequence + 1, "a restart skips nothing");
+}
+
+/// Ends all hosts, and replaces the last two by backups that lack the second message.
+fn with_two_backups() -> Cluster {
+    let mut cluster = Cluster::of(3, &[]);
+    let put = |cluster: &Cluster, payload| {
+        cluster.server(0).queue(&["put", "jobs", payload]).well();
+        for host in 0..3 {
+            let check = || run(&["data", "check", &cluster.data(host)]).stdout;
+            until("it is stored", || check().contains(&format!(" {payload} message")));
+        }
+    };
+    cluster.server(0).queue(&["declare", "jobs"]).well();
+    put(&cluster, "1");
+    for host in [1, 2] {
+        run(&["data", "backup", &cluster.data(host), &cluster.data(host + 2)]).well();
+    }
+    put(&cluster, "2");
+    cluster.kill(0);
+    for host in [1, 2] {
+        cluster.erase(host);
+        fs::rename(cluster.data(host + 2), cluster.data(host)).expect("the test's own folder");
+    }
+    // The second start has to wait too.
+    for _ in 0..2 {
+        (1..3).for_each(|host| cluster.kill(host));
+        (1..3).for_each(|host| cluster.start(host));
+        until("they wait", || cluster.ask(1, "ls").stderr.contains("started from a backup"));
+    }
+    cluster
+}
+
+fn take_all(cluster: &Cluster, host: usize) -> String {
+    let take = ["take", "jobs", "--ack", "--count", "9", "--connect-timeout", "1m"];
+    cluster.server(host).queue(&take).well()
+}
+
+#[test]
+fn hosts_from_backups_elect_the_member_with_newer_data() {
+    let mut cluster = with_two_backups();
+    cluster.start(0);
+    assert_eq!(take_all(&cluster, 1), "1\n2\n");
+    let is_marked = |host| Path::new(&cluster.data(host)).join("restored").exists();
+    until("they have caught up", || !is_marked(1) && !is_marked(2));
+    cluster.kill(0);
+    until("they serve alone", || cluster.server(1).queue(&["put", "jobs", "3"]).code == Some(0));
+}
+
+#[test]
+fn hosts_from_backups_are_recovered_without_a_lost_member() {
+    let cluster = with_two_backups();
+    assert!(cluster.ask(1, "recover").one_line(1).contains("--accept-data-loss"));
+    cluster.ask(1, "recover --accept-data-loss").well();
+    assert_eq!(take_all(&cluster, 1), "1\n");
 }
 
 #[test]

@@ -29,7 +29,11 @@ pub fn recover(
     if node.roster().cluster == 0 {
         return Err(conflict("this host has no data of a cluster: use `ringway cluster init`"));
     }
-    let counts = |id| node.is_reachable(id) && (id != node.id() || node.excluded().is_none());
+    let counts = |id| {
+        node.is_reachable(id)
+            && !node.report_of(id).is_restored
+            && (id != node.id() || node.excluded().is_none())
+    };
     if node.roster().has_majority(counts) || node.leader().is_some_and(|id| id != node.id()) {
         return recover_groups(node, placing, request, tried_at);
     }

@@ -8,7 +8,7 @@ use crate::limits::{MAJORITY_TICKS, SILENT_TICKS};
 use crate::node::Node;
 use crate::refusals::{
     BEHIND, CANNOT_WRITE, ELECTING, ERASED, LACKS_FILES, NO_GROUP_LEADER, NO_MAJORITY, NO_MEMBER,
-    OTHER_SECRET, REMOVED,
+    OTHER_SECRET, REMOVED, RESTORED,
 };
 use crate::roster::Member;
 use ringway_proto::{AbsentGroup, ClusterMember, ClusterStatus};
@@ -101,6 +101,7 @@ pub fn refusal(node: &Node) -> Rejection {
         Some(why) => why,
         None if is_electing(node) => ELECTING,
         None if !node.strangers().is_empty() => OTHER_SECRET,
+        None if node.awaits_voters() => RESTORED,
         None if node.roster().cluster != 0 => NO_MAJORITY,
         None if node.is_forming() => obstacle(node).0,
         None if node.earlier_cluster().is_some() => ERASED,

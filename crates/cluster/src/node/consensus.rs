@@ -61,6 +61,7 @@ impl Node {
                 self.exclude(refusals::OUTDATED);
             }
             MessageType::MsgAppend if self.log().files.room() == 0 => {}
+            _ if self.bars(&message) => {}
             // Each would let the core add another append.
             MessageType::MsgHeartbeatResponse
                 if self.pace.waiting.front().is_some_and(|it| it.to == from) => {}
@@ -218,6 +219,7 @@ impl Node {
     fn send_all(&mut self, mut messages: Vec<Message>) {
         // The order of the core's hash maps would keep a simulation from being repeated.
         messages.sort_by_key(|message| message.to);
+        messages.retain(|message| !self.bars(message));
         for message in messages {
             let (to, dozes) = (message.to, self.tell_of_doze(message.msg_type));
             if message.msg_type == MessageType::MsgSnapshot {

@@ -204,6 +204,7 @@ impl Node {
             wants_entry: self.wants_entry() || self.awaits_first_write(),
             is_ready: (self.standby.is_ready() || self.of_host.is_ready) && !self.is_stopping(),
             is_stopping: self.is_stopping(),
+            is_restored: self.is_restored,
             hears: members.filter(|id| self.is_reachable(*id)).collect(),
             ..self.of_host.clone()
         }
