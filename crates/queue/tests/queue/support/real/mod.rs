@@ -203,12 +203,13 @@ impl Real {
             .unwrap_or_else(UNKNOWN_QUEUE)
     }
 
-    /// The id of the group with a name, even if the group was deleted.
+    /// The id of the group with a name, even if the group was deleted. Like a client, this never
+    /// learns an id for the default group.
     fn group(&self, queue: QueueId, name: &str) -> GroupId {
         let mut groups = self.groups.iter().rev();
         let known = groups.find(|(of, known, _)| *of == queue && known == name);
         let default = (name == "default").then(GroupId::default);
-        known.map(|(.., group)| *group).or(default).unwrap_or(GroupId::new(999, 99))
+        default.or(known.map(|(.., group)| *group)).unwrap_or(GroupId::new(999, 99))
     }
 
     fn lease(&self, word: &str) -> Granted {
