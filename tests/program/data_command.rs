@@ -156,6 +156,42 @@ fn no_start_from_a_backup_repeats_a_sequence() {
 }
 
 #[test]
+fn no_start_from_a_backup_repeats_the_number_of_a_group() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let [directory, first, second] = ["queues", "first", "second"].map(|it| folder.path().join(it));
+    let serve = |data: &Path, shards| Server::start(&["--shards", shards, "--data", text(data)]);
+    let create = |server: &Server, group| {
+        ["plain", "spread"].map(|name| {
+            server.queue(&["group", "create", name, group]).well();
+            let client = server.client();
+            client.group(client.open(name).expect("it is there"), group).expect("it is there")
+        })
+    };
+    let server = serve(&directory, "3");
+    server.queue(&["declare", "plain"]).well();
+    server.queue(&["declare", "spread", "--spread", "3"]).well();
+    for copy in [&first, &second] {
+        run(&["data", "backup", text(&directory), text(copy)]).well();
+    }
+    let mut used = create(&server, "audit").to_vec();
+    for copy in [&first, &second] {
+        let numbers = create(&serve(copy, "3"), "billing");
+        assert!(numbers.iter().all(|it| !used.contains(it)), "{numbers:?} after {used:?}");
+        used.extend(numbers);
+        let server = serve(copy, "2");
+        assert_eq!(create(&server, "billing"), numbers, "a restart keeps them");
+        create(&server, "later");
+        // All parts have to know the groups by the same numbers.
+        (0..9).for_each(|_| drop(server.queue(&["put", "spread", "job"]).well()));
+        for group in ["billing", "later"] {
+            let take = ["take", "spread", "--group", group, "--count", "99", "--ack"];
+            assert_eq!(server.queue(&take).well(), "job\n".repeat(9));
+        }
+        run(&["data", "check", text(copy)]).well();
+    }
+}
+
+#[test]
 fn a_repaired_directory_repeats_no_sequence_on_any_of_twelve_shards() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let [directory, repaired] = ["queues", "repaired"].map(|it| folder.path().join(it));

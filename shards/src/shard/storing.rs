@@ -336,6 +336,11 @@ impl<W: World> Shard<W> {
         let stores = self.performer.stores.iter_mut().zip(are_of_backup);
         stores.filter(|it| it.1).for_each(|(store, _)| store.skip_sequences_after_backup());
         self.mend_spread_queues(&begin.known);
+        // Other hosts would not do the same for their parts. A recovered host is alone at first.
+        if restored_ms > 0 && self.handoffs.local().len() == partitions.shards() {
+            let stores = self.performer.stores.iter_mut();
+            stores.for_each(|store| store.skip_groups_after_backup(restored_ms));
+        }
         self.performer.resume_workflows();
         self.performer.update_queue_count();
     }

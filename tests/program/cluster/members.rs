@@ -62,6 +62,12 @@ fn a_cluster_that_is_recovered_from_a_backup_repeats_no_sequence() {
     put(&cluster);
     run(&["data", "backup", &cluster.data(0), &cluster.data(3)]).well();
     let lost = put(&cluster);
+    let create = |cluster: &Cluster, group| {
+        cluster.server(0).queue(&["group", "create", "jobs", group]).well();
+        let client = cluster.client_of(0);
+        client.group(client.open("jobs").expect("it is there"), group).expect("it is there")
+    };
+    let lost_group = create(&cluster, "audit");
     cluster.kill(1);
     cluster.erase(0);
     fs::rename(cluster.data(3), cluster.data(0)).expect("the test's own folder");
@@ -69,6 +75,7 @@ fn a_cluster_that_is_recovered_from_a_backup_repeats_no_sequence() {
     cluster.ask(0, "recover --accept-data-loss").well();
     let sequence = put(&cluster);
     assert!(sequence > lost, "{sequence} after {lost}");
+    assert_ne!(create(&cluster, "billing"), lost_group);
     cluster.kill(0);
     cluster.start(0);
     assert_eq!(put(&cluster), sequence + 1, "a restart skips nothing");

@@ -249,6 +249,21 @@ impl Store {
         Ok(GroupsOfPart { groups, last_incarnation })
     }
 
+    /// Skips the numbers that groups may have got after a backup, since their consumers may still
+    /// be connected. Call it with the time of the restore, and for all parts of a queue or for none.
+    pub fn skip_groups_after_backup(&mut self, restored_ms: u64) {
+        if !self.segments.changes.journal.allows(AGEING_FORMAT) {
+            return;
+        }
+        let behind = self.catalog.iter().filter(|it| it.groups.last_incarnation < restored_ms);
+        for id in Vec::from_iter(behind.map(|queue| queue.id)) {
+            let Ok(queue) = self.catalog.get_mut(id) else { continue };
+            queue.groups.last_incarnation = restored_ms;
+            let (first, _) = queue.groups.iter().next().expect("a queue has a group");
+            self.record_group(id, first);
+        }
+    }
+
     /// Gives a part of a spread queue these groups after a crash. Groups that the part does not
     /// have yet begin at its first message.
     pub fn restore_groups(
