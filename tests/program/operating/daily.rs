@@ -112,7 +112,8 @@ fn failed_jobs_and_consumers_of_a_spread_queue() {
     let _pool = Pool::start(&server, code, &["-n", "1", "--python", "tasks:handle"]);
     let groups = |field| column(&document(&server, "failed ls jobs")["groups"], field);
     until("all have failed", || groups("count") == ["8", "4"]);
-    assert_eq!(document(&server, "connection ls --queue jobs")["total"], 1);
+    // Between two takes it neither waits nor has a lease.
+    until("the pool waits", || document(&server, "connection ls --queue jobs")["total"] == 1);
     super::first_entry(&server, Some("dead_letters"));
     shell(&server, "ringway usage; ringway schedule ls; ringway queue pause jobs takes").well();
     for (verb, count) in [("retry", 8), ("delete", 4)] {

@@ -250,7 +250,7 @@ impl Store {
     }
 
     /// Skips the numbers that groups may have got after a backup, since their consumers may still
-    /// be connected. Call it with the time of the restore, and for all parts of a queue or for none.
+    /// be connected. Call it with the time of the restore, for all parts of a queue or for none.
     pub fn skip_groups_after_backup(&mut self, restored_ms: u64) {
         if !self.segments.changes.journal.allows(AGEING_FORMAT) {
             return;
