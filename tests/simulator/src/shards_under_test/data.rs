@@ -110,7 +110,9 @@ impl Data {
         if is_backup {
             create(self.path(), BACKUP_MARK, &[])?;
         }
-        let now_ms = if is_backup { u64::MAX >> 20 } else { 0 };
+        // A time in the far future. Its lower 22 bits become the ids of groups, and must not be
+        // those of the first groups.
+        let now_ms = if is_backup { 1 << 44 | 1 << 21 } else { 0 };
         let folder = Folder::open(self.path(), partitions.count(), (now_ms, [self.seed; 2]))?;
         let sizes = FileSizes { log_bytes, checkpoint_bytes: LOGS_PER_CHECKPOINT * log_bytes };
         let (archive, progress) = (Archive::open(Arc::new(folder), sizes)?, Progress::default());
