@@ -6,6 +6,7 @@ import contextlib
 import select
 import socket
 from collections.abc import Callable
+from typing import Any
 
 from ringway.errors import ConnectionLost, RingwayError
 from ringway.loan import Loan
@@ -26,13 +27,27 @@ class Connection:
         self.greeted: Future[RingwayError | None] = loop.create_future()
         self.ended: Future[RingwayError] = loop.create_future()
         self._has_stopped = False
+        self._is_closed = False
+        self._is_lost = False
+        self._loop_has_socket = False
         self._loop = loop
         self._received = received
         self._writable = writable
 
+    async def open(self, tls: Any, name: str | None) -> None:
+        """Gets a transport for its socket. With TLS, the server's certificate needs this name."""
+        if self._is_closed or not self.socket:
+            raise ConnectionLost("the connection was closed")
+        self._loop_has_socket = True
+        await self._loop.create_connection(
+            lambda: self, sock=self.socket, ssl=tls, server_hostname=name
+        )
+
     def connection_made(self, transport: Transport) -> None:
         """Called by the loop, after the handshake of TLS."""
         self.transport = transport
+        if self._is_closed:
+            self._loop.call_soon(self.abort)
 
     def is_to_itself(self) -> bool:
         """Whether the socket is connected to itself, which can happen if no server listens."""
@@ -79,7 +94,7 @@ class Connection:
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Called by the transport at its end."""
-        self.cause = exc
+        self.cause, self._is_lost = exc, True
         self.end(ConnectionLost(f"the connection ended{f' ({exc})' if exc else ''}"))
 
     def end(self, error: RingwayError) -> None:
@@ -105,15 +120,22 @@ class Connection:
         if self.transport.can_write_eof():
             with contextlib.suppress(OSError):
                 self.transport.write_eof()
-        else:
+        elif not self.transport.is_closing():
             self.transport.close()
 
     def close(self) -> None:
-        """Closes the socket."""
+        """Closes the socket, also one that is still being opened."""
+        self._is_closed = True
+        if self.socket and not self._loop_has_socket:
+            self.socket.close()
         if not self.transport or self.transport.is_closing():
             return
         if self.transport.can_write_eof():
             self.transport.close()
         else:
-            # TLS would keep the socket until the server replies, maybe longer than the loop runs.
+            self.abort()  # TLS would keep the socket until the server replies.
+
+    def abort(self) -> None:
+        """Closes the socket without waiting for the server to read or to reply."""
+        if self.transport and not self._is_lost:
             self.transport.abort()

@@ -178,7 +178,7 @@ class Endpoint:
         """Checks for requests to send."""
         if self._loan:
             self.recall()
-        if self._task is None:
+        if self._task is None and not self._is_aborted:
             self._connect_if_wanted()
         if self.link.waiting and not self._is_flushing:
             self._is_flushing = True
@@ -505,11 +505,13 @@ class Endpoint:
             connection = Connection(self._loop, self.received, self.wake)
             connection.socket = connected
             self._connection = connection
+            if self._is_aborted:  # The cancellation has not reached this task yet.
+                connection.close()
             try:
                 # One address of a name may lead to another service, or to a host that hangs or is
                 # no member of its cluster, so the next one is tried.
                 limit = GREETING_SECONDS if targets else None
-                await within(self._loop, self._greet(connection, connected), limit)
+                await within(self._loop, self._greet(connection), limit)
                 return
             except (RingwayError, OSError, Late) as error:
                 if isinstance(error, Unauthorized | UnsupportedVersion | OtherCluster):
@@ -524,7 +526,7 @@ class Endpoint:
         if connection:
             connection.close()
 
-    async def _greet(self, connection: Connection, connected: socket.socket) -> None:
+    async def _greet(self, connection: Connection) -> None:
         tls = self._settings.tls
         if tls:
             from ringway.tls import current
@@ -532,9 +534,7 @@ class Endpoint:
             tls = current(tls)
         # The certificates of all shards must have the name of the host that the program gave.
         name = host_and_port(self._hosts[0])[0] if tls else None
-        await self._loop.create_connection(
-            lambda: connection, sock=connected, ssl=tls, server_hostname=name
-        )
+        await connection.open(tls, name)
         if connection.is_to_itself():
             raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
         if connection.transport:

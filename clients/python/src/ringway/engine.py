@@ -34,6 +34,7 @@ from ringway.errors import ClientClosed, DeadlineExceeded, NoSuchLease, NoSuchQu
 from ringway.loan import Loan
 from ringway.mailbox import Mailbox
 from ringway.router import Router
+from ringway.scope import Scope
 from ringway.settings import Settings
 from ringway.waits import Loop, first_of
 
@@ -83,13 +84,15 @@ class Engine:
         self._is_closing = False
         self._settings = settings
         self._loop = loop
+        self._scope = Scope(loop)
         self._producer = secrets.randbits(64)
         self._batches = count()
         self._abilities = Abilities()
-        self._router = Router(settings, loop, self._abilities, self._changed)
+        self._router = Router(settings, self._scope, self._abilities, self._changed)
         self._endpoint_of = self._router.endpoint_of
         self._apart: dict[int | None, Endpoint] = {}
         """For a shard, an endpoint whose connection may be ended to withdraw a held put."""
+        self._probes: set[Endpoint] = set()
         self._ready: set[Endpoint] = set()
         self.mailbox = Mailbox(self, loop)
         self.fetched: weakref.WeakSet[Lease] = weakref.WeakSet()
@@ -199,12 +202,13 @@ class Engine:
         if self._abilities.finish is not None or self._is_closing:
             waiter.set_result(None)
             return
-        endpoint = self._second_endpoint()
+        self._probes.add(endpoint := self._second_endpoint())
 
         def ended(_: object) -> None:
             if not all(ticket.waiter.done() for ticket in tickets):
                 return
             self._abilities.finish = self._abilities.finish is not False
+            self._probes.discard(endpoint)
             self._loop.call_soon(endpoint.abort)
             if not waiter.done():
                 waiter.set_result(None)
@@ -398,26 +402,27 @@ class Engine:
         end = monotonic() + timeout
         # The first endpoint ends last, since it gets the requests of a shortcut that breaks.
         for group in (endpoints - {self._router.first}, {self._router.first}):
-            for stop in [self._loop.create_task(endpoint.stop()) for endpoint in group]:
+            for stop in [self._scope.create_task(endpoint.stop()) for endpoint in group]:
                 await first_of(self._loop, [stop], end - monotonic())
                 stop.cancel()
-        for endpoint in endpoints:
+        for endpoint in endpoints | self._probes:
             endpoint.link.abort()
             endpoint.abort()
         self._enter(State.CLOSED)
+        await self._scope.end()
 
     def succeed(self, old: Engine) -> None:
         """Takes the place of an engine whose event loop was closed, and ends its connections."""
         self.losses, self.watchers = old.losses + 1, old.watchers
         if old._is_closing:
             self._is_closing, self.state = True, State.CLOSED
-        for endpoint in (*old.endpoints(), *old._apart.values()):
+        for endpoint in (*old.endpoints(), *old._apart.values(), *old._probes):
             endpoint.forsake()
 
     def _second_endpoint(self) -> Endpoint:
         """An endpoint with the addresses of the first one, which the router does not know."""
         addresses = self._router.first.addresses[:]
-        return Endpoint(self._settings, self._loop, addresses, lambda: None, self._abilities)
+        return Endpoint(self._settings, self._scope, addresses, lambda: None, self._abilities)
 
     def _changed(self) -> None:
         """An endpoint has connected, or lost its connection."""
