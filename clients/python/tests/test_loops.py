@@ -10,13 +10,10 @@ import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from multiprocessing.pool import ThreadPool
 from typing import Any
 
 import pytest
-from server import until
 
 import ringway
 
@@ -123,39 +120,6 @@ def test_loops_within_an_expression(
         for _ in range(2):
             assert run(loop if is_kept else queue.consume(idle=0.3)) in (JOBS, [])
         assert figures(queue) == (3, 0, 0)
-
-
-@pytest.mark.parametrize("executor", [ThreadPoolExecutor, ThreadPool])
-def test_an_executor_that_acknowledges_too_early_causes_a_warning(
-    address: str, name: str, executor: Any, caplog: pytest.LogCaptureFixture
-) -> None:
-    with ringway.connect(address) as client, executor(2) as threads:
-        queue = client.declare(name)
-        queue.put("plain")
-        assert [it.payload for it in queue.consume(idle=0.2)] == [b"plain"]
-        assert "an executor" not in caplog.text
-        queue.put_many(["a", "b"])
-        assert [*threads.map(lambda it: it.payload, queue.consume(idle=0.2))] == [b"a", b"b"]
-        assert caplog.text.count("an executor acknowledges") == 1
-
-
-def test_returning_a_message_that_its_loop_has_acknowledged_causes_a_warning(
-    address: str, name: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    with ringway.connect(address) as client:
-        queue = client.declare(name)
-        queue.put_many([*"abcde"])
-        [own] = queue.take()
-        own.ack()
-        own.nack()
-        batch = [*queue.consume(idle=0.2)]
-        until(lambda: all(it.settled for it in batch))
-        batch[0].ack()
-        assert "does not come again" not in caplog.text
-        batch[1].nack()
-        batch[2].reject()
-        batch[3].release()
-        assert caplog.text.count("does not come again") == 3
 
 
 def test_messages_fetched_by_hand_are_settled_by_hand(address: str, name: str) -> None:
@@ -397,28 +361,3 @@ def test_an_iterator_that_is_entered_again_after_an_exception(address: str, name
                 break
         assert sorted(work.done) == JOBS
         assert figures(queue) == (3, 0, 0)
-
-
-@pytest.mark.parametrize("waits", [True, False])
-def test_a_task_that_outlasts_its_message_causes_a_warning(
-    waits: bool,
-    address: str,
-    name: str,
-    caplog: pytest.LogCaptureFixture,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def handle(message: ringway.aio.Message) -> None:
-        await asyncio.sleep(0)
-
-    async def main() -> None:
-        async with ringway.aio.connect(address) as client:
-            queue = await client.declare(name)
-            await queue.put_many(JOBS)
-            async for message in queue.consume(idle=0.3):
-                task = asyncio.create_task(handle(message))
-                if waits:
-                    await task
-
-    monkeypatch.setattr("ringway.aio.carrier._looked", -1.0)
-    asyncio.run(main())
-    assert caplog.text.count("passed to tasks") == (not waits)

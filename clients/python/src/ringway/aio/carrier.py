@@ -14,6 +14,7 @@ from ringway.core.deadline import Deadline, Timeout
 from ringway.core.replies import Placed
 from ringway.core.requests import Request
 from ringway.core.ticket import Waiter
+from ringway.early import has_argument
 from ringway.engine import Engine, State
 from ringway.errors import RingwayError, unpicklable
 from ringway.settings import Settings
@@ -116,13 +117,8 @@ class Carrier:
             return False
         _looked = monotonic()
         others = asyncio.all_tasks() - {asyncio.current_task()}
-        for frame in filter(None, (getattr(it.get_coro(), "cr_frame", None) for it in others)):
-            code = frame.f_code
-            if any(
-                frame.f_locals.get(it) is message for it in code.co_varnames[: code.co_argcount]
-            ):
-                return True
-        return False
+        frames = (getattr(it.get_coro(), "cr_frame", None) for it in others)
+        return any(frame and has_argument(frame, message) for frame in frames)
 
     async def sleep(self, seconds: float) -> None:
         """Waits."""

@@ -9,7 +9,6 @@ from opcode import opmap
 
 from ringway.aio.intake import Intake
 from ringway.aio.message import Message
-from ringway.core import requests
 from ringway.errors import RingwayError
 
 log = logging.getLogger("ringway")
@@ -37,10 +36,7 @@ class Consumer:
     def __aiter__(self) -> Consumer:
         caller = sys._getframe(1)
         if str(caller.f_globals.get("__name__")).startswith(_EXECUTORS):
-            log.warning(
-                "an executor acknowledges the messages of consume() before their work, so those "
-                "whose work fails are lost: use queue.work(handler, concurrency=N)"
-            )
+            self._intake.warn_of_early_acks()
         if self._is_loop and self._current and caller.f_code.co_code[caller.f_lasti] in _LOOPS:
             # Another `for` statement begins, so the last one was left within its body.
             current, self._current = self._current, None
@@ -90,8 +86,7 @@ class Consumer:
                 current,
             )
         elif current.may_be_acknowledged:
-            current.is_passed = True
-            self._intake.settle(current, "ack", requests.ack)
+            self._intake.acknowledge(current)
         else:
             log.warning("%s is not acknowledged: the program has failed to settle it", current)
             self._intake.nack(current)

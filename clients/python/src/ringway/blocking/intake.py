@@ -11,6 +11,7 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from ringway import early
 from ringway.blocking.absence import Absence
 from ringway.blocking.carrier import Carrier
 from ringway.blocking.message import How, Message, not_begun, settle
@@ -79,10 +80,16 @@ class Intake:
     def warn_if_handed_over(self, message: Message) -> None:
         """Warns if a loop has left the work on a message to a task."""
         if not message.settled and self._carrier.has_task_for(message):
-            log.warning(
-                "a loop of consume() acknowledges messages that it has passed to tasks, so those "
-                "whose work fails are lost: use queue.work(handler, concurrency=N)"
-            )
+            self.warn_of_early_acks()
+
+    def warn_of_early_acks(self) -> None:
+        """Warns that the loops acknowledge messages before their work has ended."""
+        early.warn(self._source)
+
+    def acknowledge(self, message: Message) -> None:
+        """Acknowledges a message for its loop."""
+        message.note_passed(self._source)
+        self.settle(message, "ack", requests.ack)
 
     def hand_over(self, message: Message) -> bool:
         """Removes a message from ``in_hand``. Returns False if it was not there."""

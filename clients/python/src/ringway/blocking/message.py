@@ -4,13 +4,15 @@
 from __future__ import annotations
 
 import logging
+import threading
 from collections.abc import Iterator, Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from time import monotonic
 from traceback import format_exception, format_exception_only
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar
 
+from ringway import early
 from ringway.blocking.absence import Absence
 from ringway.blocking.carrier import Carrier
 from ringway.core import arguments, requests, settling
@@ -38,6 +40,7 @@ from ringway.errors import (
 
 if TYPE_CHECKING:
     from ringway.blocking.queue import Queue
+    from ringway.blocking.source import Source
 
 T = TypeVar("T")
 How = Callable[[int, int, Iterable[int]], Request[Settled]]
@@ -68,11 +71,12 @@ class Message:
 
     __slots__ = (
         "_carrier",
+        "_passed_by",
         "_position",
+        "_reader",
         "_record",
         "deliveries",
         "is_blocked",
-        "is_passed",
         "lease",
         "sequence",
     )
@@ -88,17 +92,24 @@ class Message:
         """How often it was delivered, this time included."""
         self.is_blocked = False
         """Whether a Raft group without a majority has refused its result."""
-        self.is_passed = False
-        """Whether a loop has acknowledged it, and moved on to the next message."""
+        self._passed_by: Source | None = None
+        """The source whose loop has acknowledged it, and moved on to the next message."""
+        self._reader = 0
+        """The thread that has read the payload last."""
 
     def __repr__(self) -> str:
         return f"<Message {self.sequence}, delivery {self.deliveries}, {self.size} bytes>"
+
+    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
+        self._note_reading()  # A pool of processes hides the error that follows.
+        return super().__reduce_ex__(protocol)
 
     @property
     def payload(self) -> bytes:
         """The payload. :class:`TooLarge` if it has more than 64 KiB; use :meth:`read` then."""
         if self._record.blob:
             raise TooLarge(f"this message has {self.size} bytes: use read() or chunks()")
+        self._note_reading()
         return self._record.payload
 
     @property
@@ -153,6 +164,7 @@ class Message:
 
     def chunks(self) -> Iterator[bytes]:
         """The payload in chunks of up to 64 KiB, each of which is fetched when it is needed."""
+        self._note_reading()
         blob, offset = self._record.blob, 0
         if blob is None:
             yield self._record.payload
@@ -339,6 +351,22 @@ class Message:
         """Leaves it to the program to settle the message: the client stops extending its lease."""
         self.lease.leave(self._position)
 
+    def note_passed(self, source: Source) -> None:
+        """Notes that a loop acknowledges it, and warns if another thread is still working on it."""
+        self._passed_by, reader = source, self._reader
+        if reader not in (0, threading.get_ident()) and early.is_in_thread(reader, self):
+            early.warn(source)
+
+    def warn_if_passed(self) -> None:
+        """Called when the program settles it, or begins its work."""
+        if self._passed_by is not None:
+            early.warn(self._passed_by)
+
+    def _note_reading(self) -> None:
+        if not self._reader:
+            self.warn_if_passed()
+        self._reader = threading.get_ident()
+
     def _reply_by_transfer(self, result: bytes) -> Settled:
         """Answers with a server that does not know the request Finish."""
         headers = self.headers
@@ -374,13 +402,14 @@ class Message:
     def _settle(self, way: Way, how: How) -> None:
         if not self.lease.id:
             return  # It was acknowledged when it was sent.
+        self.warn_if_passed()
         # Also an attempt with a wrong argument keeps a loop from acknowledging the message.
         self.lease.intend({self._position}, way)
         if not self.settled and not (self._ask(settle([self], way, how))).late:
             self.renew_lease()
         elif self.lease.ways.get(self._position) not in _FULFILLED[way]:
             raise self._late(LeaseLost)
-        elif self.is_passed and way != "ack":
+        elif self._passed_by is not None and way != "ack":
             sentence = "%s does not come again: its loop has acknowledged it. Get batches by take()"
             log.warning(sentence, self)
 

@@ -137,8 +137,8 @@ class Source:
 
         A message is acknowledged when the body of the ``for`` loop has finished. In every other
         case it is delivered again, unless the program has settled it. Its lease is extended while
-        the body runs. Use a plain loop: ``list()`` and ``map()`` acknowledge messages before their
-        work. :meth:`work` runs jobs in parallel.
+        the body runs. Do all the work in the body: ``list()`` and executors acknowledge messages
+        before their work, which causes a warning. :meth:`work` runs jobs in parallel.
 
         ``prefetch`` is the number of messages to fetch in advance. The loop ends after ``idle``
         seconds without a message, and raises if there is no server then. Without ``idle`` it waits
@@ -220,6 +220,7 @@ class Source:
         whole = Settled(0, 0, 0)
         for _, of_one_lease in groupby(messages, lambda message: message.lease):
             together = list(of_one_lease)
+            together[0].warn_if_passed()
             try:
                 whole += self._carrier.call(settle(together, way, how))
                 together[0].renew_lease()
