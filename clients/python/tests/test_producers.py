@@ -280,6 +280,25 @@ def test_puts_of_tasks_are_cancelled_and_refused_one_by_one(address: str, name: 
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("way", ["first", "large", "flow"])
+def test_closing_waits_for_puts_that_need_several_requests(
+    way: str, address: str, name: str
+) -> None:
+    async def main() -> None:
+        async with ringway.aio.connect(address) as client:
+            queue = await client.declare(name)
+            await client.flow(f"{name}-flow").define(f"[a]\nqueue = '{name}'")
+            put = client.flow(f"{name}-flow").start if way == "flow" else queue.put
+            payload = bytes(1 << 20 if way == "large" else 1)
+            puts = [asyncio.create_task(put(payload)) for _ in range(3)]
+            await asyncio.sleep(0)
+        await asyncio.gather(*puts)
+
+    asyncio.run(main())
+    with ringway.connect(address) as client:
+        until(lambda: client.open(name).stat()["ready"] == 3)
+
+
 def test_puts_of_tasks_keep_their_own_deadlines(proxy: Proxy, name: str) -> None:
     async def run() -> None:
         async def put(timeout: float) -> None:

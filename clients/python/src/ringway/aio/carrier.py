@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from math import inf
 from time import monotonic
@@ -35,6 +36,7 @@ class Carrier:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread = 0
         self._pinned: Carrier | None = None
+        self._long_puts: set[asyncio.Future[None]] = set()
 
     def __getstate__(self) -> dict[str, Any]:
         if self._engine or self._settings.tls:
@@ -82,6 +84,18 @@ class Carrier:
         """Sends nothing: only the blocking client has a shortcut for a loop of puts."""
         return None
 
+    @contextmanager
+    def long_put(self) -> Iterator[None]:
+        """Surrounds a put that needs several requests, so that :meth:`close` lets it finish."""
+        self.check()
+        self._long_puts.add(ended := asyncio.Future[None]())
+        try:
+            yield
+        finally:
+            self._long_puts.discard(ended)
+            if not ended.get_loop().is_closed():
+                ended.set_result(None)
+
     async def wait(self, begin: Callable[[Waiter], None], undo: Callable[[Any], None]) -> Any:
         """Calls ``begin`` and waits for the result. ``undo`` gets a result that came after a
         cancellation."""
@@ -128,7 +142,10 @@ class Carrier:
         """Flushes and ends the connections."""
         if self.engine.state is not State.CLOSED:
             self.check()
-            await self.engine.close(timeout)
+            end = monotonic() + timeout
+            if self._long_puts:  # Half of the time is left for returning messages.
+                await asyncio.wait(self._long_puts, timeout=timeout / 2 if timeout < inf else None)
+            await self.engine.close(end - monotonic())
 
     def _engine_of_new_loop(self) -> Engine:
         """Keeps the engine for a caller in another thread, and while its loop can still run."""
@@ -137,6 +154,7 @@ class Carrier:
             return old
         self._loop, self._thread = asyncio.get_running_loop(), threading.get_ident()
         self._engine = Engine(self._settings, self._loop)
+        self._long_puts = set()
         self._pinned = _Pinned(self)
         if old:
             self._engine.succeed(old)

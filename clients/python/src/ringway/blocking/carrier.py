@@ -15,7 +15,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import cache, partial
 from typing import Any, TypeVar
 
@@ -139,6 +139,10 @@ class Carrier:
             raise ClientClosed("the client was closed")
 
     tell_soon = tell
+
+    def long_put(self) -> AbstractContextManager[None]:
+        """Does nothing: a signal handler that closes the client would wait for its own thread."""
+        return nullcontext()
 
     def has_task_for(self, message: object) -> bool:
         """False: only the asyncio client has tasks."""

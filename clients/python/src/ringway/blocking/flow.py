@@ -55,7 +55,8 @@ class Flow(Scheduled):
             start["tenant"] = arguments.label(tenant, "tenant")
         if priority:
             start["priority"] = arguments.whole(priority, "priority", 7)
-        started = self.ask("start", start)
+        with self.client.carrier.long_put():
+            started = self.ask("start", start)
         run.was_started = started["started"]
         return run
 

@@ -143,14 +143,16 @@ class Queue(Source, Scheduled):
         """
         if isinstance(payload, str):
             payload = arguments.payload(payload)
-        blob = None
         if type(payload) is not bytes or len(payload) > PAYLOAD_BYTES_MAX:
             # Reports invalid attributes before a large payload is sent.
             headers = arguments.pairs(headers, "headers") if headers else ()
             traits = key, delay, at, ttl, priority, dedup_id, headers
             NewMessage(b"", *traits, None, id, tenant).record()
-            payload, blob = store(self._carrier, self.ask, payload, timeout)
-        is_plain = not (blob or delay or ttl or priority or headers) and at is None
+            with self._carrier.long_put():
+                payload, blob = store(self._carrier, self.ask, payload, timeout)
+                record = NewMessage(payload, *traits, blob, id, tenant).record()
+                return self._put([record], dedup_id is not None, timeout)
+        is_plain = not (delay or ttl or priority or headers) and at is None
         if is_plain and key is None and dedup_id is None and id is None and tenant is None:
             record = plain_record(payload)
             if timeout is None and (place := self._place) and (like := place.single_put):
@@ -163,7 +165,7 @@ class Queue(Source, Scheduled):
                     pass  # the usual way finds the queue again
             return self._put([record], False, timeout)
         message = NewMessage(
-            payload, key, delay, at, ttl, priority, dedup_id, headers, blob, id, tenant
+            payload, key, delay, at, ttl, priority, dedup_id, headers, None, id, tenant
         )
         return self._put([message.record()], dedup_id is not None, timeout)
 
@@ -620,8 +622,9 @@ class Queue(Source, Scheduled):
         deadline = carrier.engine.deadline(timeout)
         place = self._place
         if place is None or (description := place.description) is None:
-            description = self.describe_once(deadline)
-            place = self.find(deadline)
+            with carrier.long_put():
+                description = self.describe_once(deadline)
+                place = self.find(deadline)
         options = description.options
         # A spread queue detects repeats only by deduplication ids.
         is_numbered = options.dedup > 0 and description.parts == 1
