@@ -6,9 +6,9 @@ import asyncio
 import copy
 import pickle
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from itertools import islice
+from itertools import islice, pairwise
 from multiprocessing.pool import ThreadPool
 from typing import Any
 
@@ -17,7 +17,7 @@ from server import until
 
 import ringway
 
-WARNING = "before their work has ended"
+WARNING = "after consume() has acknowledged them"
 Program = Callable[[ringway.Queue, ringway.Consumer], object]
 
 
@@ -75,6 +75,7 @@ EARLY: dict[str, Program] = {
     "pickle": pickled_for_a_process,
     "list": lambda _, loop: [read(it) for it in list(loop)],
     "islice": lambda _, loop: [it.read() for it in list(islice(loop, 2))],
+    "read again": lambda _, loop: [read(it) for it in read_and_collected(loop)],
     "late ack": lambda _, loop: read_and_collected(loop)[0].ack(),
     "late ack of a batch": lambda queue, loop: queue.ack(read_and_collected(loop)),
 }
@@ -94,11 +95,16 @@ def acknowledged_in_the_body(_: ringway.Queue, loop: ringway.Consumer) -> None:
     assert len([read(it) for it in seen]) == 3
 
 
+def read_pairs(loop: ringway.Consumer) -> Iterator[tuple[ringway.Message, ringway.Message]]:
+    return pairwise(message for message in loop if read(message))
+
+
 SOUND: dict[str, Program] = {
     "plain": lambda _, loop: [read(it) for it in loop],
     "copy": lambda _, loop: [copy.copy(it) for it in loop],
     "drain": lambda _, loop: len(list(loop)),
-    "read again": lambda _, loop: [read(it) for it in read_and_collected(loop)],
+    "compare": lambda _, loop: [read(old) < read(new) for old, new in read_pairs(loop)],
+    "last again": lambda _, loop: read(read_and_collected(loop)[-1]),
     "submit and wait": submitted_and_awaited,
     "own ack": acknowledged_in_the_body,
 }

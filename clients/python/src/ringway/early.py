@@ -11,14 +11,22 @@ log = logging.getLogger("ringway")
 _warned: set[str] = set()
 
 
+class Passing:
+    """Counts the messages that one loop has acknowledged."""
+
+    def __init__(self, source: object) -> None:
+        self.source = source
+        self.count = 0
+
+
 def warn(source: object) -> None:
     """Logs the warning, once for each queue or consumer group."""
     if (name := repr(source)) not in _warned:
         _warned.add(name)
         log.warning(
-            "a loop of consume() acknowledges messages of %s before their work has ended, so those "
-            "whose work fails are lost. Use work(handler, concurrency=N) for parallel work, "
-            "take(N) for batches, or subscribe() to acknowledge each message yourself",
+            "the program uses messages of %s after consume() has acknowledged them, so those whose "
+            "work fails now are lost. Do all the work in the body of the loop, or use "
+            "work(handler, concurrency=N) for parallel work and take(N) for batches",
             name,
         )
 

@@ -41,7 +41,7 @@ class Intake:
         self, source: Source, carrier: Carrier, prefetch: int, lease: float, idle: float
     ) -> None:
         self.in_hand: set[Message] = set()
-        self._source = source
+        self.source = source
         self._carrier = carrier
         self._prefetch = prefetch
         self._limits = Limited()
@@ -79,16 +79,7 @@ class Intake:
     def warn_if_handed_over(self, message: Message) -> None:
         """Warns if a loop has left the work on a message to a task."""
         if not message.settled and self._carrier.has_task_for(message):
-            self.warn_of_early_acks()
-
-    def warn_of_early_acks(self) -> None:
-        """Warns that the loops acknowledge messages before their work has ended."""
-        early.warn(self._source)
-
-    def acknowledge(self, message: Message) -> None:
-        """Acknowledges a message for its loop."""
-        message.note_passed(self._source)
-        self.settle(message, "ack", requests.ack)
+            early.warn(self.source)
 
     def hand_over(self, message: Message) -> bool:
         """Removes a message from ``in_hand``. Returns False if it was not there."""
@@ -142,7 +133,7 @@ class Intake:
                 left = max(end - monotonic(), 0)
                 take = partial(self._take, asked, min(left, wait_max, TAKE_SECONDS))
                 try:
-                    messages = await self._source.ask(take, left + ANSWER_SECONDS)
+                    messages = await self.source.ask(take, left + ANSWER_SECONDS)
                 except NoSuchLease:
                     continue  # The queue was spread further during the wait.
                 except DeadlineExceeded:
@@ -161,7 +152,7 @@ class Intake:
     def _one_of_each_key(self, messages: list[Message]) -> list[Message]:
         """Returns the later messages of a key batch to the queue. They would otherwise run after
         the first one has failed, or beside it in another thread."""
-        if len(messages) < 2 or self._source.name.endswith(".unkeyed"):
+        if len(messages) < 2 or self.source.name.endswith(".unkeyed"):
             return messages
         kept, keys = [], set()
         for message in messages:
@@ -179,10 +170,10 @@ class Intake:
         while not self._stopped:
             try:
                 if self._prefetch > 1 and self._limits.asked == -inf:
-                    queue = await self._source.confirm(ANSWER_SECONDS)
+                    queue = await self.source.confirm(ANSWER_SECONDS)
                     ask = partial(self._carrier.engine.ask_limits, queue, self._limits, None)
                     await self._carrier.wait(ask, lambda _: None)
-                return await self._source.wait_max(ANSWER_SECONDS)
+                return await self.source.wait_max(ANSWER_SECONDS)
             except (DeadlineExceeded, Unreachable):
                 if monotonic() >= end:
                     raise
@@ -196,7 +187,7 @@ class Intake:
             self._carrier.tell(self._carrier.engine.follow_limits, queue, self._limits)
         # Limits count deliveries, so a message must begin when it arrives.
         count = 1 if self._limits.is_limited else self._prefetch
-        request = self._source.taking(queue, count, wait, self._lease)
+        request = self.source.taking(queue, count, wait, self._lease)
         # This must not refer to the intake, which has to be deleted as soon as its loop ends.
         asked.append(request.then(partial(_keep, self._carrier.engine), request.unclaimed))
         return asked[-1]

@@ -39,7 +39,6 @@ from ringway.errors import (
 
 if TYPE_CHECKING:
     from ringway.aio.queue import Queue
-    from ringway.aio.source import Source
 
 T = TypeVar("T")
 How = Callable[[int, int, Iterable[int]], Request[Settled]]
@@ -70,7 +69,7 @@ class Message:
 
     __slots__ = (
         "_carrier",
-        "_passed_by",
+        "_passed",
         "_position",
         "_reader",
         "_record",
@@ -91,8 +90,8 @@ class Message:
         """How often it was delivered, this time included."""
         self.is_blocked = False
         """Whether a Raft group without a majority has refused its result."""
-        self._passed_by: Source | None = None
-        """The source whose loop has acknowledged it, and moved on to the next message."""
+        self._passed: tuple[early.Passing, int] | None = None
+        """The loop that has acknowledged it and moved on, and the count of that loop then."""
         self._reader = 0
         """The thread that has read the payload last."""
 
@@ -350,20 +349,24 @@ class Message:
         """Leaves it to the program to settle the message: the client stops extending its lease."""
         self.lease.leave(self._position)
 
-    def note_passed(self, source: Source) -> None:
+    def note_passed(self, loop: early.Passing) -> None:
         """Notes that a loop acknowledges it, and warns if another thread is still working on it."""
-        self._passed_by, reader = source, self._reader
+        loop.count += 1
+        self._passed, reader = (loop, loop.count), self._reader
         if reader not in (0, threading.get_ident()) and early.is_in_thread(reader, self):
-            early.warn(source)
+            early.warn(loop.source)
 
     def warn_if_passed(self) -> None:
-        """Called when the program settles it, or begins its work."""
-        if self._passed_by is not None:
-            early.warn(self._passed_by)
+        """Called when the program settles it."""
+        if self._passed:
+            early.warn(self._passed[0].source)
 
     def _note_reading(self) -> None:
-        if not self._reader:
-            self.warn_if_passed()
+        """A sound program may look at the previous message of its loop again."""
+        if self._passed:
+            loop, count = self._passed
+            if not self._reader or count != loop.count:
+                early.warn(loop.source)
         self._reader = threading.get_ident()
 
     async def _reply_by_transfer(self, result: bytes) -> Settled:
@@ -408,7 +411,7 @@ class Message:
             self.renew_lease()
         elif self.lease.ways.get(self._position) not in _FULFILLED[way]:
             raise self._late(LeaseLost)
-        elif self._passed_by is not None and way != "ack":
+        elif self._passed and way != "ack":
             sentence = "%s does not come again: its loop has acknowledged it. Get batches by take()"
             log.warning(sentence, self)
 

@@ -8,8 +8,10 @@ import sys
 from contextlib import suppress
 from opcode import opmap
 
+from ringway import early
 from ringway.blocking.intake import Intake
 from ringway.blocking.message import Message
+from ringway.core import requests
 from ringway.errors import RingwayError
 
 log = logging.getLogger("ringway")
@@ -32,12 +34,13 @@ class Consumer:
         self._intake = intake
         self._is_loop = is_loop
         self._has_looked = False
+        self._passing = early.Passing(intake.source)
         self._current: Message | None = None
 
     def __iter__(self) -> Consumer:
         caller = sys._getframe(1)
         if str(caller.f_globals.get("__name__")).startswith(_EXECUTORS):
-            self._intake.warn_of_early_acks()
+            early.warn(self._intake.source)
         if self._is_loop and self._current and caller.f_code.co_code[caller.f_lasti] in _LOOPS:
             # Another `for` statement begins, so the last one was left within its body.
             current, self._current = self._current, None
@@ -87,7 +90,8 @@ class Consumer:
                 current,
             )
         elif current.may_be_acknowledged:
-            self._intake.acknowledge(current)
+            current.note_passed(self._passing)
+            self._intake.settle(current, "ack", requests.ack)
         else:
             log.warning("%s is not acknowledged: the program has failed to settle it", current)
             self._intake.nack(current)

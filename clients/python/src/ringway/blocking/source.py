@@ -135,7 +135,7 @@ class Source:
     ) -> Consumer:
         """An iterator over messages, for the loop of a worker.
 
-        A message is acknowledged when the body of the ``for`` loop has finished. In every other
+        A message is acknowledged when the ``for`` loop asks for the next one. In every other
         case it is delivered again, unless the program has settled it. Its lease is extended while
         the body runs. Do all the work in the body: ``list()`` and executors acknowledge messages
         before their work, which causes a warning. :meth:`work` runs jobs in parallel.
