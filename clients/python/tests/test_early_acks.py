@@ -121,17 +121,15 @@ def test_with_threads(
     assert caplog.text.count(WARNING) == caplog.text.count(repr(queue)) == (program in EARLY)
 
 
-@pytest.mark.parametrize("way", ["awaited", "not begun", "begun", "gathered"])
-def test_with_tasks(
-    way: str,
-    address: str,
-    name: str,
-    caplog: pytest.LogCaptureFixture,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+@pytest.mark.parametrize("way", ["awaited", "not begun", "begun", "wrapped", "gathered"])
+def test_with_tasks(way: str, address: str, name: str, caplog: pytest.LogCaptureFixture) -> None:
     async def handle(message: ringway.aio.Message) -> None:
         await message.read()
         await asyncio.sleep(0.01)
+
+    async def limited(work: Any) -> None:
+        async with asyncio.Semaphore(1):
+            await work
 
     async def main() -> None:
         async with ringway.aio.connect(address) as client:
@@ -139,14 +137,15 @@ def test_with_tasks(
             await queue.put_many([*"abc"])
             async for message in queue.consume(idle=0.1):
                 work = handle(message)
+                if way == "wrapped":
+                    work = limited(work)
                 rest.append(work if way == "gathered" else asyncio.create_task(work))
                 if way == "awaited":
                     await rest[-1]
-                elif way == "begun":
+                elif way in ("begun", "wrapped"):
                     await asyncio.sleep(0)
             await asyncio.gather(*rest)
 
-    monkeypatch.setattr("ringway.aio.carrier._looked", -1.0)
     asyncio.run(main())
     assert caplog.text.count(WARNING) == (way != "awaited")
 

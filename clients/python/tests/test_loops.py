@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
+from server import until
 
 import ringway
 
@@ -165,7 +166,6 @@ def left_by_ctrl_c(loop: ringway.Consumer) -> None:
 def left_by_closing(loop: ringway.Consumer) -> None:
     for _ in loop:
         loop.close()
-        loop.stop()
 
 
 def left_in_a_generator(loop: ringway.Consumer) -> None:
@@ -251,6 +251,18 @@ def test_stop_ends_a_loop_that_waits(address: str, name: str) -> None:
             start = time.monotonic()
             assert list(loop) == []
             assert time.monotonic() - start < 5
+
+
+def test_closing_ends_a_loop_that_waits_but_not_a_later_one(address: str, name: str) -> None:
+    with ringway.connect(address) as client:
+        queue = client.declare(name)
+        loop = queue.consume()
+        (waiting := threading.Thread(target=list, args=(loop,))).start()
+        until(lambda: queue.stat()["waiting_takes"])
+        loop.close()
+        waiting.join()
+        queue.put("job")
+        assert next(iter(loop)).payload == b"job"
 
 
 def test_the_end_of_the_interpreter(address: str, name: str) -> None:

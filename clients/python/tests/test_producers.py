@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import io
 import os
 import random
 import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import count
@@ -297,6 +298,43 @@ def test_closing_waits_for_puts_that_need_several_requests(
     asyncio.run(main())
     with ringway.connect(address) as client:
         until(lambda: client.open(name).stat()["ready"] == 3)
+
+
+def test_closing_waits_for_the_large_put_of_another_thread(address: str, name: str) -> None:
+    has_begun, is_closing = threading.Event(), threading.Event()
+
+    def pieces() -> Iterator[bytes]:
+        has_begun.set()
+        is_closing.wait()
+        yield from [bytes(60_000)] * 50
+
+    with ringway.connect(address) as client, ThreadPoolExecutor(1) as threads:
+        put = threads.submit(client.declare(name).put, pieces())
+        has_begun.wait()
+        is_closing.set()
+        client.close(timeout=120)
+        assert [run.outcome for run in put.result().runs] == ["stored"]
+
+
+@pytest.mark.parametrize("size", [10, 200_000])
+@pytest.mark.parametrize("method", ["put", "put_many"])
+def test_a_refused_put_does_not_leave_the_rest_of_its_source_to_the_next(
+    method: str, size: int, address: str, name: str
+) -> None:
+    lines = [b"123456789\n"] * (size // 1000 + 1) if method == "put_many" else [bytes(size)]
+    with ringway.connect(address) as client:
+        queue = client.declare(name)
+        queue.pause("puts")
+        file, generator = io.BytesIO(b"head" + b"".join(lines)), (line for line in lines)
+        file.read(4)
+        for source in (file, generator):
+            with pytest.raises(ringway.Paused):
+                getattr(queue, method)(source)
+        queue.resume()
+        with pytest.raises(ringway.InvalidArgument, match="already read from this iterator"):
+            getattr(queue, method)(generator)
+        queue.put(file)
+        assert [it.read() for it in queue.take(10)] == [b"".join(lines)]
 
 
 def test_puts_of_tasks_keep_their_own_deadlines(proxy: Proxy, name: str) -> None:

@@ -61,8 +61,7 @@ class Bound:
         while True:
             losses = engine.losses
             if losses != self._losses or self._missing:
-                with self._carrier.long_put():
-                    await self._restore(deadline, Fate.NOT_SENT)
+                await self._restore(deadline, Fate.NOT_SENT)
             published = await self._carrier.call(request, deadline)
             if losses == engine.losses or not self._queues:
                 return published

@@ -15,13 +15,11 @@ from ringway.core.deadline import Deadline, Timeout
 from ringway.core.replies import Placed
 from ringway.core.requests import Request
 from ringway.core.ticket import Waiter
-from ringway.early import has_argument
 from ringway.engine import Engine, State
 from ringway.errors import RingwayError, unpicklable
 from ringway.settings import Settings
 
 T = TypeVar("T")
-_looked = -inf
 
 
 class Carrier:
@@ -122,17 +120,6 @@ class Carrier:
         """Like :meth:`tell`, from any thread or a signal handler."""
         if self._loop:
             self._loop.call_soon_threadsafe(do, *arguments)
-
-    def has_task_for(self, message: object) -> bool:
-        """Whether another task has this message as an argument. Looks at most once a second, since
-        a program may have many tasks and loops."""
-        global _looked
-        if monotonic() - _looked < 1:
-            return False
-        _looked = monotonic()
-        others = asyncio.all_tasks() - {asyncio.current_task()}
-        frames = (getattr(it.get_coro(), "cr_frame", None) for it in others)
-        return any(frame and has_argument(frame, message) for frame in frames)
 
     async def sleep(self, seconds: float) -> None:
         """Waits."""

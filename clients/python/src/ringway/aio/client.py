@@ -20,6 +20,7 @@ from ringway.core.options import OptionValues, patch_of
 from ringway.core.records import NewMessage
 from ringway.core.replies import Binding, Listed, Published
 from ringway.core.setup import Setup
+from ringway.core.sources import Reading
 from ringway.engine import State
 from ringway.errors import InvalidArgument
 from ringway.settings import Settings, hosts_of, is_encrypted, read_token, token_of, variable
@@ -189,9 +190,10 @@ class Client:
         timeout: Seconds | None = None,
     ) -> Published:
         """Puts a message, or a batch, to every queue that is bound to this name."""
-        records = [message.record() for message in as_messages(messages)]
-        deadline = self.carrier.engine.deadline(timeout)
-        return await self.bound.publish(requests.publish(name, records), deadline)
+        with self.carrier.long_put(), Reading(messages):
+            records = [message.record() for message in as_messages(messages)]
+            deadline = self.carrier.engine.deadline(timeout)
+            return await self.bound.publish(requests.publish(name, records), deadline)
 
     async def stat(self) -> list[dict[str, int]]:
         """The figures of each shard by name; see docs/protocol-reference.md."""

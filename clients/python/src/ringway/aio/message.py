@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -11,7 +10,6 @@ from time import monotonic
 from traceback import format_exception, format_exception_only
 from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar
 
-from ringway import early
 from ringway.aio.absence import Absence
 from ringway.aio.carrier import Carrier
 from ringway.core import arguments, requests, settling
@@ -22,6 +20,7 @@ from ringway.core.lease import Lease, Way
 from ringway.core.records import PAYLOAD_BYTES_MAX, NewMessage
 from ringway.core.replies import Delivered, Delivery, Settled, Transferred
 from ringway.core.requests import Request
+from ringway.early import Usage
 from ringway.errors import (
     Draining,
     Fate,
@@ -69,14 +68,13 @@ class Message:
 
     __slots__ = (
         "_carrier",
-        "_passed",
         "_position",
-        "_reader",
         "_record",
         "deliveries",
         "is_blocked",
         "lease",
         "sequence",
+        "usage",
     )
 
     def __init__(self, carrier: Carrier, lease: Lease, position: int, delivered: Delivered) -> None:
@@ -90,10 +88,8 @@ class Message:
         """How often it was delivered, this time included."""
         self.is_blocked = False
         """Whether a Raft group without a majority has refused its result."""
-        self._passed: tuple[early.Passing, int] | None = None
-        """The loop that has acknowledged it and moved on, and the count of that loop then."""
-        self._reader = 0
-        """The thread that has read the payload last."""
+        self.usage: Usage | None = None
+        """What the program does with it, if it came from a loop of ``consume()``."""
 
     def __repr__(self) -> str:
         return f"<Message {self.sequence}, delivery {self.deliveries}, {self.size} bytes>"
@@ -349,25 +345,9 @@ class Message:
         """Leaves it to the program to settle the message: the client stops extending its lease."""
         self.lease.leave(self._position)
 
-    def note_passed(self, loop: early.Passing) -> None:
-        """Notes that a loop acknowledges it, and warns if another thread is still working on it."""
-        loop.count += 1
-        self._passed, reader = (loop, loop.count), self._reader
-        if reader not in (0, threading.get_ident()) and early.is_in_thread(reader, self):
-            early.warn(loop.source)
-
-    def warn_if_passed(self) -> None:
-        """Called when the program settles it."""
-        if self._passed:
-            early.warn(self._passed[0].source)
-
     def _note_reading(self) -> None:
-        """A sound program may look at the previous message of its loop again."""
-        if self._passed:
-            loop, count = self._passed
-            if not self._reader or count != loop.count:
-                early.warn(loop.source)
-        self._reader = threading.get_ident()
+        if self.usage:
+            self.usage.note_reading()
 
     async def _reply_by_transfer(self, result: bytes) -> Settled:
         """Answers with a server that does not know the request Finish."""
@@ -404,14 +384,15 @@ class Message:
     async def _settle(self, way: Way, how: How) -> None:
         if not self.lease.id:
             return  # It was acknowledged when it was sent.
-        self.warn_if_passed()
+        if self.usage:
+            self.usage.note_settling()
         # Also an attempt with a wrong argument keeps a loop from acknowledging the message.
         self.lease.intend({self._position}, way)
         if not self.settled and not (await self._ask(settle([self], way, how))).late:
             self.renew_lease()
         elif self.lease.ways.get(self._position) not in _FULFILLED[way]:
             raise self._late(LeaseLost)
-        elif self._passed and way != "ack":
+        elif self.usage and self.usage.number and way != "ack":
             sentence = "%s does not come again: its loop has acknowledged it. Get batches by take()"
             log.warning(sentence, self)
 

@@ -14,8 +14,8 @@ import sys
 import threading
 import time
 import weakref
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import cache, partial
 from typing import Any, TypeVar
 
@@ -140,13 +140,15 @@ class Carrier:
 
     tell_soon = tell
 
-    def long_put(self) -> AbstractContextManager[None]:
-        """Does nothing: a signal handler that closes the client would wait for its own thread."""
-        return nullcontext()
-
-    def has_task_for(self, message: object) -> bool:
-        """False: only the asyncio client has tasks."""
-        return False
+    @contextmanager
+    def long_put(self) -> Iterator[None]:
+        """Surrounds a put that needs several requests, so that :meth:`close` lets it finish."""
+        puts, put = self._run().long_puts, object()
+        try:
+            puts[put] = threading.get_ident()
+            yield
+        finally:
+            puts.pop(put, None)
 
     def sleep(self, seconds: float) -> None:
         """Waits."""
@@ -155,7 +157,9 @@ class Carrier:
     def close(self, timeout: float) -> None:
         """Flushes and ends the connections of this process."""
         if running := self._by_process.get(os.getpid()):
-            running.end(timeout)
+            end = time.monotonic() + timeout
+            running.wait_for_long_puts(timeout / 2)  # The rest is left for returning messages.
+            running.end(end - time.monotonic())
         self._closed = True
 
     def _run(self) -> _Running:
@@ -232,6 +236,8 @@ class _Running:
         """Whether a fork or the exit handler has ended it, so that a further call needs another."""
         self.looping: int | None = None
         """The thread or greenlet that is running the loop. It would wait for itself in a call."""
+        self.long_puts: dict[object, int] = {}
+        """The thread of each put that needs several requests."""
         self.loop = Reactor()
         self.engine = Engine(settings, self.loop)
         self._thread = Background(self._run, "ringway")
@@ -267,6 +273,16 @@ class _Running:
         if self._stepping:
             self._step(0)
         return is_told
+
+    def wait_for_long_puts(self, seconds: float) -> None:
+        """Waits for those that other threads have begun. A signal handler may have interrupted
+        one of this thread."""
+        own, end = threading.get_ident(), time.monotonic() + seconds
+        if self.is_foreign() or self.looping == own:
+            return
+        for put, thread in self.long_puts.copy().items():
+            while thread != own and put in self.long_puts and time.monotonic() < end:
+                time.sleep(STEP_SECONDS)
 
     def end(self, timeout: float = EXIT_SECONDS, waits: bool = True) -> None:
         """Closes the engine and ends the thread."""

@@ -8,10 +8,10 @@ import sys
 from contextlib import suppress
 from opcode import opmap
 
-from ringway import early
 from ringway.blocking.intake import Intake
 from ringway.blocking.message import Message
 from ringway.core import requests
+from ringway.early import Usage, Watch
 from ringway.errors import RingwayError
 
 log = logging.getLogger("ringway")
@@ -33,29 +33,30 @@ class Consumer:
     def __init__(self, intake: Intake, is_loop: bool = False) -> None:
         self._intake = intake
         self._is_loop = is_loop
-        self._has_looked = False
-        self._passing = early.Passing(intake.source)
+        self._shift = intake.shift
+        self._watch = Watch(intake.source)
         self._current: Message | None = None
 
     def __iter__(self) -> Consumer:
         caller = sys._getframe(1)
         if str(caller.f_globals.get("__name__")).startswith(_EXECUTORS):
-            early.warn(self._intake.source)
+            self._watch.warn()
         if self._is_loop and self._current and caller.f_code.co_code[caller.f_lasti] in _LOOPS:
             # Another `for` statement begins, so the last one was left within its body.
             current, self._current = self._current, None
             self._intake.give_back(current)
+        self._shift = self._intake.shift
         return self if self._is_loop else Consumer(self._intake, is_loop=True)
 
     def __next__(self) -> Message:
-        if self._current and self._is_loop and not self._has_looked:
-            self._has_looked = True
-            self._intake.warn_if_handed_over(self._current)
         self._finish()
-        self._current = self._intake.next()
+        shift = self._shift if self._is_loop else self._intake.shift
+        self._current = self._intake.next(shift)
         if self._current is None:
             self._intake.give_back()
             raise StopIteration
+        if self._is_loop:
+            self._current.usage = Usage(self._watch)
         return self._current
 
     def __enter__(self) -> Consumer:
@@ -74,23 +75,23 @@ class Consumer:
         self._intake.stop()
 
     def close(self) -> None:
-        """Returns unsettled messages of loops that have ended, and all that were fetched in
-        advance."""
-        self._intake.give_back(*self._intake.in_hand)
+        """Ends the loops that have begun, and returns their unsettled messages and all that were
+        fetched in advance. :meth:`stop` lets a loop finish its message."""
+        self._intake.close()
 
     def _finish(self) -> None:
         """Acknowledges the last message of a loop. After ``next()`` the program has to do that."""
         current, self._current = self._current, None
         if current is None or not self._intake.hand_over(current) or current.settled:
             return
-        if not self._is_loop:
+        if not current.usage:
             current.leave()
             log.warning(
                 "%s comes again when its lease ends: it came from next(), and was not settled",
                 current,
             )
         elif current.may_be_acknowledged:
-            current.note_passed(self._passing)
+            current.usage.note_passing(current)
             self._intake.settle(current, "ack", requests.ack)
         else:
             log.warning("%s is not acknowledged: the program has failed to settle it", current)

@@ -11,7 +11,6 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from ringway import early
 from ringway.blocking.absence import Absence
 from ringway.blocking.carrier import Carrier
 from ringway.blocking.message import How, Message, not_begun, settle
@@ -35,6 +34,14 @@ POLL_SECONDS = 0.1
 """The pause between takes from a queue that does not allow takes to wait."""
 
 
+class Shift:
+    """The loops that the same ``stop()`` or ``close()`` ends, and their takes."""
+
+    def __init__(self) -> None:
+        self.is_over = False
+        self.asked: dict[int, list[Request[list[Message]]]] = {}
+
+
 class Intake:
     """``in_hand`` has the messages in work. The caller that removes one has to settle it."""
 
@@ -43,44 +50,45 @@ class Intake:
     ) -> None:
         self.in_hand: set[Message] = set()
         self.source = source
+        self.shift = Shift()
         self._carrier = carrier
         self._prefetch = prefetch
         self._limits = Limited()
         self._lease = lease
         self._idle = idle
         self._ahead: deque[Message] = deque()
-        self._asked: dict[int, list[Request[list[Message]]]] = {}
-        self._stopped = False
 
     def __del__(self) -> None:
         if self._ahead:
             with suppress(RingwayError, RuntimeError):  # the client, or its loop, may be closed
                 self.give_back()
 
-    def next(self) -> Message | None:
+    def next(self, shift: Shift) -> Message | None:
         """The next message; None if there was none within the consumer's ``idle`` time."""
         self._carrier.check()
-        while not self._stopped:
+        while not shift.is_over:
             with suppress(IndexError):  # other threads take from here, too
                 message = self._ahead.popleft()
                 if message.claim():
                     self.in_hand.add(message)
                     return message
                 continue
-            if not self._fetch():
+            if not self._fetch(shift):
                 break
         return None
 
     def stop(self) -> None:
-        """Ends the loops, and the takes that wait."""
-        self._stopped = True
-        if self._asked:
-            self._carrier.tell_soon(self._carrier.engine.release, self._asked)
+        """Ends the loops, also later ones, and the takes that wait."""
+        self.shift.is_over = True
+        if self.shift.asked:
+            self._carrier.tell_soon(self._carrier.engine.release, self.shift.asked)
 
-    def warn_if_handed_over(self, message: Message) -> None:
-        """Warns if a loop has left the work on a message to a task."""
-        if not message.settled and self._carrier.has_task_for(message):
-            early.warn(self.source)
+    def close(self) -> None:
+        """Ends the loops that have begun, and returns all messages."""
+        if not self.shift.is_over:
+            self.stop()
+            self.shift = Shift()
+        self.give_back(*self.in_hand)
 
     def hand_over(self, message: Message) -> bool:
         """Removes a message from ``in_hand``. Returns False if it was not there."""
@@ -116,21 +124,21 @@ class Intake:
         """Requests on one queue keep their order, and closing waits for them."""
         self._carrier.tell(self._carrier.engine.start, request, inf, Callback(_check, _failed))
 
-    def _fetch(self) -> bool:
+    def _fetch(self, shift: Shift) -> bool:
         """Waits for messages, and returns whether some arrived. Raises if there is no server."""
         end, absence = monotonic() + self._idle, Absence(self._carrier)
         while True:
             try:
-                return self._fetch_until(end)
+                return self._fetch_until(shift, end)
             except Draining as error:
                 absence.pause(error, end)
 
-    def _fetch_until(self, end: float) -> bool:
-        wait_max = self._wait_max(end)
+    def _fetch_until(self, shift: Shift, end: float) -> bool:
+        wait_max = self._wait_max(shift, end)
         asked: list[Request[list[Message]]] = []
-        self._asked[id(asked)] = asked
+        shift.asked[id(asked)] = asked
         try:
-            while not self._stopped:
+            while not shift.is_over:
                 left = max(end - monotonic(), 0)
                 take = partial(self._take, asked, min(left, wait_max, TAKE_SECONDS))
                 try:
@@ -147,7 +155,7 @@ class Intake:
                 if wait_max == 0:
                     self._carrier.sleep(min(left, POLL_SECONDS))
         finally:
-            del self._asked[id(asked)]
+            del shift.asked[id(asked)]
         return False
 
     def _one_of_each_key(self, messages: list[Message]) -> list[Message]:
@@ -165,10 +173,10 @@ class Intake:
                 self.settle(message, "nack", not_begun)
         return kept
 
-    def _wait_max(self, end: float) -> float:
+    def _wait_max(self, shift: Shift, end: float) -> float:
         """The longest wait of a take. The first call also finds out whether there are limits.
         Asks with a short timeout, so that :meth:`stop` is noticed."""
-        while not self._stopped:
+        while not shift.is_over:
             try:
                 if self._prefetch > 1 and self._limits.asked == -inf:
                     queue = self.source.confirm(ANSWER_SECONDS)

@@ -48,6 +48,7 @@ from ringway.core.replies import (
 from ringway.core.requests import Request
 from ringway.core.routing import Spreading
 from ringway.core.setup import Setup
+from ringway.core.sources import Reading
 from ringway.core.waiting import Waiting
 from ringway.errors import (
     Conflict,
@@ -148,7 +149,7 @@ class Queue(Source, Scheduled):
             headers = arguments.pairs(headers, "headers") if headers else ()
             traits = key, delay, at, ttl, priority, dedup_id, headers
             NewMessage(b"", *traits, None, id, tenant).record()
-            with self._carrier.long_put():
+            with self._carrier.long_put(), Reading(payload):
                 payload, blob = store(self._carrier, self.ask, payload, timeout)
                 record = NewMessage(payload, *traits, blob, id, tenant).record()
                 return self._put([record], dedup_id is not None, timeout)
@@ -180,7 +181,10 @@ class Queue(Source, Scheduled):
         If the queue has a deduplication window (``dedup``), the put is repeated after a lost
         connection.
         """
-        batch = as_messages(messages)
+        with Reading(messages):
+            return self._put_batch(as_messages(messages), timeout)
+
+    def _put_batch(self, batch: list[NewMessage], timeout: Timeout) -> Placed:
         records = [message.record() for message in batch]
         if not records:
             return Placed(())
@@ -418,8 +422,9 @@ class Queue(Source, Scheduled):
         extra: dict[str, Text] = dict(headers or {})
         if session is not None:
             extra[SESSION] = session
-        body = store(self._carrier, self.ask, payload, timeout)
-        return self._client.requester.call(self, body, extra, timeout)
+        with Reading(payload):
+            body = store(self._carrier, self.ask, payload, timeout)
+            return self._client.requester.call(self, body, extra, timeout)
 
     def declare(self, patch: dict[str, Any]) -> None:
         """Creates or finds the queue, with options that are the fields of a request."""
@@ -623,8 +628,8 @@ class Queue(Source, Scheduled):
         place = self._place
         if place is None or (description := place.description) is None:
             with carrier.long_put():
-                description = self.describe_once(deadline)
-                place = self.find(deadline)
+                self.describe_once(deadline)
+                return self._put(records, have_ids, deadline)
         options = description.options
         # A spread queue detects repeats only by deduplication ids.
         is_numbered = options.dedup > 0 and description.parts == 1

@@ -220,7 +220,8 @@ class Source:
         whole = Settled(0, 0, 0)
         for _, of_one_lease in groupby(messages, lambda message: message.lease):
             together = list(of_one_lease)
-            together[0].warn_if_passed()
+            if usage := together[0].usage:
+                usage.note_settling()
             try:
                 whole += self._carrier.call(settle(together, way, how))
                 together[0].renew_lease()

@@ -152,6 +152,8 @@ def payload(value: object, name: str = "payload") -> bytes:
         remedy = "pass str(...) of it"
     elif hasattr(value, "__fspath__"):
         remedy = 'pass open(path, "rb") to send what the file has'
+    elif hasattr(value, "read"):
+        remedy = "pass what its read() returns; only put() and call() take a file"
     elif isinstance(value, Iterable):
         remedy = "put_many() puts several messages"
     elif hasattr(value, "payload"):
