@@ -64,7 +64,7 @@ def stored(address: str, name: str) -> list[bytes]:
 
 def test_the_blocking_client_does_not_import_asyncio(address: str, name: str) -> None:
     program = """
-    ringway.Tasks(queue.name).task(print).put()
+    ringway.Tasks(queue.name).task(os.getpid).put()
     print(len(queue.take()), "asyncio" in sys.modules)
     """
     assert run("threads", address, name, program) == "1 False"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import tarfile
 import zipfile
 from pathlib import Path
 
@@ -38,8 +37,7 @@ def test_the_licences_are_those_of_the_project(name: str) -> None:
 
 def test_building(tmp_path: Path) -> None:
     archive, _ = build(PACKAGE, tmp_path / "first")
-    with tarfile.open(archive) as files:
-        files.extractall(tmp_path)
+    subprocess.run(["tar", "-xf", archive, "-C", tmp_path], check=True)
     unpacked = tmp_path / archive.name.removesuffix(".tar.gz")
     assert sorted(path.name for path in unpacked.glob("LICENSE-*")) == LICENCES
     _, wheel = build(unpacked, tmp_path / "second")
