@@ -224,6 +224,32 @@ def test_threads_share_a_loop(address: str, name: str) -> None:
 
 
 @pytest.mark.usefixtures("interrupts")
+def test_loops_that_wait_get_what_another_has_fetched(
+    address: str, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first of four takes gets the whole backlog, and each job waits for the others."""
+    monkeypatch.setattr("ringway.aio.intake.TAKE_SECONDS", 600)
+
+    async def main() -> None:
+        async with ringway.aio.connect(address) as client:
+            queue = await client.declare(name, wait_max=300)
+            await queue.put_many([*"abcd"])
+            loop, begun, have_all = queue.consume(prefetch=10), set(), asyncio.Event()
+
+            async def work() -> None:
+                async for message in loop:
+                    begun.add(message.payload)
+                    if len(begun) == 4:
+                        have_all.set()
+                        loop.stop()
+                    await have_all.wait()
+
+            await asyncio.wait_for(asyncio.gather(*(work() for _ in range(4))), 60)
+            assert await figures_async(queue) == (4, 0, 0)
+
+    asyncio.run(main())
+
+
 def test_stop_from_a_signal_finishes_the_message_in_hand(address: str, name: str) -> None:
     with ringway.connect(address) as client:
         queue = client.declare(name)

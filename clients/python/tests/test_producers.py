@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import count
 from pathlib import Path
 from types import FrameType, SimpleNamespace
@@ -317,7 +317,7 @@ def test_closing_waits_for_the_large_put_of_another_thread(address: str, name: s
 
 
 @pytest.mark.parametrize("size", [10, 200_000])
-@pytest.mark.parametrize("method", ["put", "put_many"])
+@pytest.mark.parametrize("method", ["put", "put_many", "call"])
 def test_a_refused_put_does_not_leave_the_rest_of_its_source_to_the_next(
     method: str, size: int, address: str, name: str
 ) -> None:
@@ -325,16 +325,34 @@ def test_a_refused_put_does_not_leave_the_rest_of_its_source_to_the_next(
     with ringway.connect(address) as client:
         queue = client.declare(name)
         queue.pause("puts")
-        file, generator = io.BytesIO(b"head" + b"".join(lines)), (line for line in lines)
+        put = (lambda it: queue.call(it).result()) if method == "call" else getattr(queue, method)
+        file, spent = io.BytesIO(b"head" + b"".join(lines)), [(it for it in lines), iter(lines)]
         file.read(4)
-        for source in (file, generator):
+        for source in (file, *spent):
             with pytest.raises(ringway.Paused):
-                getattr(queue, method)(source)
+                put(source)
         queue.resume()
-        with pytest.raises(ringway.InvalidArgument, match="already read from this iterator"):
-            getattr(queue, method)(generator)
+        is_late = (method, size) == ("call", 10)
+        for source in (*spent, file) if is_late else spent:
+            with pytest.raises(ringway.InvalidArgument, match="already read from this iterator"):
+                put(source)
+        if is_late:
+            file.seek(4)
         queue.put(file)
         assert [it.read() for it in queue.take(10)] == [b"".join(lines)]
+
+
+def test_a_spent_batch_is_refused(address: str, name: str) -> None:
+    app = ringway.Tasks(name, address=address)
+    with ringway.connect(address) as client, closing(app):
+        client.declare(name).pause("puts")
+        jobs = (app.task(os.getpid).prepare() for _ in range(1))
+        with pytest.raises(ringway.Paused):
+            app.put_many(jobs)
+        with pytest.raises(ringway.InvalidArgument, match="already read from this iterator"):
+            app.put_many(jobs)
+        with pytest.raises(ringway.InvalidArgument, match="nothing to publish"):
+            client.publish(name, iter([]))
 
 
 def test_puts_of_tasks_keep_their_own_deadlines(proxy: Proxy, name: str) -> None:

@@ -186,12 +186,26 @@ class Engine:
 
         A take may be submitted later, so this repeats until the caller has removed it.
         """
-        for request in (request for takes in list(asked.values()) for request in takes):
+        self._release(list(asked.values()))
+        if asked and self.state is not State.CLOSED:
+            self._loop.call_later(RELEASE_SECONDS, self.release, asked)
+
+    def release_late(self, needless: Callable[[], list[list[Request[Any]]]]) -> None:
+        """Like :meth:`release`, for the takes that a function returns, until it returns none.
+        Those that the server answers at once have time for that."""
+
+        def release() -> None:
+            if self.state is not State.CLOSED and (asked := needless()):
+                self._release(asked)
+                self.release_late(needless)
+
+        self._loop.call_later(RELEASE_SECONDS, release)
+
+    def _release(self, asked: list[list[Request[Any]]]) -> None:
+        for request in (request for takes in asked for request in takes):
             for endpoint in self.endpoints():
                 endpoint.link.release(request, [])
         self.note_departure()
-        if asked and self.state is not State.CLOSED:
-            self._loop.call_later(RELEASE_SECONDS, self.release, asked)
 
     def probe(self, queue: int, deadline: Deadline, waiter: Waiter) -> None:
         """Finds out once whether the server knows Finish and Control, and then answers ``waiter``.

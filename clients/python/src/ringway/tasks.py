@@ -25,6 +25,7 @@ from ringway.core.annotations import Annotations, is_step
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.calls import LimitedCall, read_call, task_in, write_call, write_result
 from ringway.core.job import ATTEMPTS, ON_FAILURE, TASK, TIMEOUT, CannotRun, Job, Reject, Terms
+from ringway.core.sources import Reading
 from ringway.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -183,7 +184,11 @@ class Tasks:
         It stops at the first job that cannot be stored. The ``unstored`` of that error has the ids
         of this job and all later ones.
         """
-        prepared, outlet = list(jobs), self.outlet()
+        with Reading(jobs):
+            return self._put_all(list(jobs))
+
+    def _put_all(self, prepared: list[PreparedJob[T]]) -> list[JobHandle[T]]:
+        outlet = self.outlet()
         for job in prepared:
             if not isinstance(job, PreparedJob) or job.task.app.name != self.name:
                 raise InvalidArgument(f"{job!r} is no job for {self.name}: use task.prepare(...)")
@@ -204,7 +209,8 @@ class Tasks:
         """Like :meth:`put_many`, without blocking the event loop."""
         from ringway.awaiting import AwaitedJob, aside
 
-        return [AwaitedJob(self, job) for job in await aside(self.put_many, list(jobs))]
+        with Reading(jobs):
+            return [AwaitedJob(self, job) for job in await aside(self.put_many, list(jobs))]
 
     def work(
         self,

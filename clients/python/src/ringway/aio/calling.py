@@ -6,7 +6,8 @@ from collections.abc import AsyncIterator
 
 from ringway.aio.carrier import Carrier
 from ringway.core.parts import Part, Parts
-from ringway.errors import ClientClosed
+from ringway.core.sources import Reading
+from ringway.errors import ClientClosed, RingwayError
 
 
 class Call:
@@ -17,6 +18,8 @@ class Call:
         self._carrier = carrier
         self._parts = parts
         self._result: bytes | None = None
+        self.reading = Reading(None)
+        """The source of its payload. The refusal of a job may arrive only with its result."""
 
     async def result(self) -> bytes:
         """Waits for the result. Further calls return the same result, or raise the same error.
@@ -30,7 +33,11 @@ class Call:
 
     async def __aiter__(self) -> AsyncIterator[Part]:
         while self._result is None:
-            part = await self._next()
+            try:
+                part = await self._next()
+            except RingwayError:
+                self.reading.note_failure()
+                raise
             if part.is_result:
                 self._result = part.payload
             yield part

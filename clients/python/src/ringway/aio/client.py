@@ -192,6 +192,8 @@ class Client:
         """Puts a message, or a batch, to every queue that is bound to this name."""
         with self.carrier.long_put(), Reading(messages):
             records = [message.record() for message in as_messages(messages)]
+            if not records:
+                raise InvalidArgument("messages is empty: there is nothing to publish")
             deadline = self.carrier.engine.deadline(timeout)
             return await self.bound.publish(requests.publish(name, records), deadline)
 

@@ -421,9 +421,11 @@ class Queue(Source, Scheduled):
         extra: dict[str, Text] = dict(headers or {})
         if session is not None:
             extra[SESSION] = session
-        with Reading(payload):
+        with Reading(payload) as reading:
             body = await store(self._carrier, self.ask, payload, timeout)
-            return await self._client.requester.call(self, body, extra, timeout)
+            call = await self._client.requester.call(self, body, extra, timeout)
+        call.reading = reading
+        return call
 
     async def declare(self, patch: dict[str, Any]) -> None:
         """Creates or finds the queue, with options that are the fields of a request."""

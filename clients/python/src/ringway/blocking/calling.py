@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 from ringway.blocking.carrier import Carrier
 from ringway.core.parts import Part, Parts
-from ringway.errors import ClientClosed
+from ringway.core.sources import Reading
+from ringway.errors import ClientClosed, RingwayError
 
 
 class Call:
@@ -18,6 +19,8 @@ class Call:
         self._carrier = carrier
         self._parts = parts
         self._result: bytes | None = None
+        self.reading = Reading(None)
+        """The source of its payload. The refusal of a job may arrive only with its result."""
 
     def result(self) -> bytes:
         """Waits for the result. Further calls return the same result, or raise the same error.
@@ -31,7 +34,11 @@ class Call:
 
     def __iter__(self) -> Iterator[Part]:
         while self._result is None:
-            part = self._next()
+            try:
+                part = self._next()
+            except RingwayError:
+                self.reading.note_failure()
+                raise
             if part.is_result:
                 self._result = part.payload
             yield part

@@ -32,6 +32,8 @@ TAKE_SECONDS = 20.0
 """The longest wait of one take."""
 POLL_SECONDS = 0.1
 """The pause between takes from a queue that does not allow takes to wait."""
+Takes = list[Request[list[Message]]]
+"""The requests of one loop while it waits for its next message."""
 
 
 class Shift:
@@ -39,7 +41,11 @@ class Shift:
 
     def __init__(self) -> None:
         self.is_over = False
-        self.asked: dict[int, list[Request[list[Message]]]] = {}
+        self.asked: dict[int, Takes] = {}
+
+    def needless(self, earlier: list[Takes], ahead: deque[Message]) -> list[Takes]:
+        """Those of the earlier takes that still wait, although the client has messages."""
+        return [it for it in earlier if id(it) in self.asked] if ahead else []
 
 
 class Intake:
@@ -135,10 +141,12 @@ class Intake:
 
     def _fetch_until(self, shift: Shift, end: float) -> bool:
         wait_max = self._wait_max(shift, end)
-        asked: list[Request[list[Message]]] = []
+        asked: Takes = []
         shift.asked[id(asked)] = asked
         try:
             while not shift.is_over:
+                if self._ahead:  # Another loop has fetched more than it needs.
+                    return True
                 left = max(end - monotonic(), 0)
                 take = partial(self._take, asked, min(left, wait_max, TAKE_SECONDS))
                 try:
@@ -150,6 +158,10 @@ class Intake:
                         continue  # The server may be slow or have been restarted: ask again.
                     raise
                 self._ahead.extend(self._one_of_each_key(messages))
+                if len(messages) > 1 and len(shift.asked) > 1:
+                    others = [it for it in list(shift.asked.values()) if it is not asked]
+                    needless = partial(shift.needless, others, self._ahead)
+                    self._carrier.tell(self._carrier.engine.release_late, needless)
                 if messages or left == 0:
                     return bool(messages)
                 if wait_max == 0:
@@ -188,9 +200,7 @@ class Intake:
                     raise
         return 0
 
-    def _take(
-        self, asked: list[Request[list[Message]]], wait: float, queue: int
-    ) -> Request[list[Message]]:
+    def _take(self, asked: Takes, wait: float, queue: int) -> Request[list[Message]]:
         """A take whose lease is extended from its arrival on."""
         if self._prefetch > 1 and monotonic() - self._limits.asked >= LIMITS_SECONDS:
             self._carrier.tell(self._carrier.engine.follow_limits, queue, self._limits)

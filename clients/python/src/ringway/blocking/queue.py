@@ -422,9 +422,11 @@ class Queue(Source, Scheduled):
         extra: dict[str, Text] = dict(headers or {})
         if session is not None:
             extra[SESSION] = session
-        with Reading(payload):
+        with Reading(payload) as reading:
             body = store(self._carrier, self.ask, payload, timeout)
-            return self._client.requester.call(self, body, extra, timeout)
+            call = self._client.requester.call(self, body, extra, timeout)
+        call.reading = reading
+        return call
 
     def declare(self, patch: dict[str, Any]) -> None:
         """Creates or finds the queue, with options that are the fields of a request."""
