@@ -49,8 +49,7 @@ class Consumer:
 
     async def __anext__(self) -> Message:
         self._finish()
-        shift = self._shift if self._is_loop else self._intake.shift
-        self._current = await self._intake.next(shift)
+        self._current = await self._intake.next(self._shift if self._is_loop else None)
         if self._current is None:
             self._intake.give_back()
             raise StopAsyncIteration

@@ -50,8 +50,7 @@ class Consumer:
 
     def __next__(self) -> Message:
         self._finish()
-        shift = self._shift if self._is_loop else self._intake.shift
-        self._current = self._intake.next(shift)
+        self._current = self._intake.next(self._shift if self._is_loop else None)
         if self._current is None:
             self._intake.give_back()
             raise StopIteration

@@ -69,9 +69,10 @@ class Intake:
             with suppress(RingwayError, RuntimeError):  # the client, or its loop, may be closed
                 self.give_back()
 
-    def next(self, shift: Shift) -> Message | None:
+    def next(self, shift: Shift | None = None) -> Message | None:
         """The next message; None if there was none within the consumer's ``idle`` time."""
         self._carrier.check()
+        shift = shift or self.shift
         while not shift.is_over:
             with suppress(IndexError):  # other threads take from here, too
                 message = self._ahead.popleft()
