@@ -291,6 +291,16 @@ def test_closing_ends_a_loop_that_waits_but_not_a_later_one(address: str, name: 
         assert next(iter(loop)).payload == b"job"
 
 
+def test_a_message_of_a_deleted_queue_is_not_said_to_come_again(
+    address: str, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with ringway.connect(address) as client, pytest.raises(ringway.NoSuchQueue):
+        (queue := client.declare(name)).put("job")
+        for _ in queue.consume():
+            queue.delete()
+    assert "was not settled and is gone with its queue" in caplog.text
+
+
 def test_the_end_of_the_interpreter(address: str, name: str) -> None:
     """A program that ends within the body of a loop returns its message."""
     program = f"""

@@ -342,6 +342,23 @@ def test_a_refused_put_does_not_leave_the_rest_of_its_source_to_the_next(
         assert [it.read() for it in queue.take(10)] == [b"".join(lines)]
 
 
+def test_a_generator_may_reuse_its_buffer_and_its_headers(address: str, name: str) -> None:
+    def messages() -> Iterator[Any]:
+        buffer, headers = bytearray(1), {}
+        for number in b"ab":
+            buffer[0], headers["n"] = number, chr(number)
+            yield buffer
+            yield ringway.NewMessage("", headers=headers)
+
+    with ringway.connect(address) as client:
+        queue = client.declare(name)
+        queue.bind(name)
+        queue.put_many(messages())
+        client.publish(name, messages())
+        stored = [it.payload or it.headers["n"] for it in queue.take(10)]
+        assert stored == [b"a", b"a", b"b", b"b"] * 2
+
+
 def test_a_spent_batch_is_refused(address: str, name: str) -> None:
     app = ringway.Tasks(name, address=address)
     with ringway.connect(address) as client, closing(app):

@@ -446,13 +446,14 @@ def give_back(messages: list[Message]) -> Request[Settled] | None:
     return returns[0] if returns else None
 
 
-def as_messages(messages: Text | NewMessage | Iterable[Text | NewMessage]) -> list[NewMessage]:
-    """The messages of a batch, or a single message, as a list."""
+def as_messages(messages: Text | NewMessage | Iterable[Text | NewMessage]) -> Iterable[NewMessage]:
+    """The messages of a batch, or a single message. Encode each before you ask for the next, since
+    a generator may reuse its buffer."""
     if isinstance(messages, bytes | str | bytearray | memoryview | NewMessage):
         return [as_message(messages)]
     if isinstance(messages, Mapping) or not isinstance(messages, Iterable):
         raise InvalidArgument(f"messages is a {type(messages).__name__}: pass a list of messages")
-    return [as_message(message) for message in messages]
+    return map(as_message, messages)
 
 
 def as_message(message: Any) -> NewMessage:

@@ -183,15 +183,17 @@ class Queue(Source, Scheduled):
         with Reading(messages):
             return await self._put_batch(as_messages(messages), timeout)
 
-    async def _put_batch(self, batch: list[NewMessage], timeout: Timeout) -> Placed:
-        records = [message.record() for message in batch]
+    async def _put_batch(self, batch: Iterable[NewMessage], timeout: Timeout) -> Placed:
+        records, have_ids = [], True
+        for message in batch:
+            records.append(message.record())
+            have_ids = have_ids and message.dedup_id is not None
         if not records:
             return Placed(())
         if sum(map(len, records)) > BATCH_BYTES_MAX:
             error = TooLarge("a batch has 1 MiB at most: put it in several")
             error.fate = Fate.NOT_SENT
             raise error
-        have_ids = all(message.dedup_id is not None for message in batch)
         return await self._put(records, have_ids, timeout)
 
     async def put_records(self, records: list[bytes]) -> Placed:

@@ -22,7 +22,14 @@ from ringway.core.replies import Settled
 from ringway.core.requests import Request
 from ringway.core.ticket import Callback
 from ringway.engine import LIMITS_SECONDS, Engine
-from ringway.errors import DeadlineExceeded, Draining, NoSuchLease, RingwayError, Unreachable
+from ringway.errors import (
+    DeadlineExceeded,
+    Draining,
+    NoSuchLease,
+    NoSuchQueue,
+    RingwayError,
+    Unreachable,
+)
 
 if TYPE_CHECKING:
     from ringway.blocking.source import Source
@@ -226,4 +233,5 @@ def _check(settled: Settled) -> None:
 
 
 def _failed(error: Exception) -> None:
-    log.warning("a message was not settled and will come again: %s", error)
+    fate = "is gone with its queue" if isinstance(error, NoSuchQueue) else "will come again"
+    log.warning("a message was not settled and %s: %s", fate, error)
