@@ -187,8 +187,7 @@ class Engine:
         A take may be submitted later, so this repeats until the caller has removed it.
         """
         self._release(list(asked.values()))
-        if asked and self.state is not State.CLOSED:
-            self._loop.call_later(RELEASE_SECONDS, self.release, asked)
+        self.release_late(lambda: list(asked.values()))
 
     def release_late(self, needless: Callable[[], list[list[Request[Any]]]]) -> None:
         """Like :meth:`release`, for the takes that a function returns, until it returns none.
