@@ -75,6 +75,16 @@ impl Vitals {
         }
     }
 
+    /// Notes the refusals since the last look, so that a refused user who asks why finds them.
+    pub fn note_refusals(&mut self, shard: usize, stats: &[ShardStats], now: Now) {
+        let counters = counters(shard, stats);
+        for (cause, at) in [(Cause::MemoryShort, 3), (Cause::ConnectionsRefused, 4)] {
+            if counters[at] > self.counters[at] {
+                self.note(cause, true, self.due_ns.min(now.ns), now);
+            }
+        }
+    }
+
     pub fn note_disk(&mut self, disk: Disk, now: Now) {
         self.note(Cause::DiskFull, disk.is_full, now.ns, now);
         self.note(Cause::DiskDamaged, disk.is_damaged, now.ns, now);
@@ -191,6 +201,20 @@ mod tests {
             Some((second, vitals.entries(0, |_| unreachable!(), now).pop()?.cause))
         });
         assert_eq!(first, Some((62, Cause::CpuTaken)));
+    }
+
+    #[test]
+    fn a_refusal_shows_at_once_and_not_after_a_long_sleep() {
+        let shown_after = |pause_ns| {
+            let (stats, mut vitals) = (<[ShardStats; 1]>::default(), Vitals::default());
+            vitals.look(0, &stats, Now { ns: 1, wall_ms: 0 });
+            stats[0].shed.add(1);
+            let now = Now { ns: 1 + pause_ns, wall_ms: 0 };
+            vitals.note_refusals(0, &stats, now);
+            vitals.entries(0, |_| unreachable!(), now).pop().map(|entry| entry.cause)
+        };
+        assert_eq!(shown_after(1), Some(Cause::MemoryShort));
+        assert_eq!(shown_after(100 * PERIOD_NS), None);
     }
 
     #[test]

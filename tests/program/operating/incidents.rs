@@ -159,6 +159,17 @@ fn a_lease_that_is_too_short() {
 }
 
 #[test]
+fn a_last_lease_that_runs_out() {
+    let server = served("--lease 100ms --deliveries-max 1");
+    server.queue(&["put", "jobs", "a"]).well();
+    server.queue(&["take", "jobs"]).well();
+    reported(&server, "leases_expire", "run out before their messages are settled");
+    until("the dead letter is explained", || {
+        shell(&server, "ringway status").stdout.contains("The first has used up its deliveries")
+    });
+}
+
+#[test]
 fn a_stuck_workflow() {
     let server = served("");
     crate::flow::start_stuck(&server.client(), "-it's $(false)");

@@ -29,7 +29,7 @@ pub const DEAD_LETTER_HEADERS: [&str; 7] = [
     DIED_HEADER,
 ];
 /// The header with the error.
-pub(super) const ERROR_HEADER: &str = "ringway-error";
+pub(crate) const ERROR_HEADER: &str = "ringway-error";
 /// The headers with the pieces of the traceback.
 const TRACEBACK_HEADERS: [&str; 3] =
     ["ringway-traceback", "ringway-traceback-2", "ringway-traceback-3"];

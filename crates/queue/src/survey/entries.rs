@@ -10,6 +10,7 @@ use ringway_workflows::words::List;
 
 use super::Sight;
 use crate::clock::Now;
+use crate::log::dead_letter::ERROR_HEADER;
 use crate::log::failure_kind::FailureKind;
 use crate::state::gauges::second_of;
 use crate::state::groups::Group;
@@ -142,9 +143,10 @@ impl Case<'_> {
 
     fn slow(&self) -> Entry {
         let (name, lease_ms) = (self.name, self.queue.options.lease_ms);
-        let text = format!("Leases of {name} run out, so its messages are delivered again.");
-        let remedy = "The server's log names the consumers that were still connected. If they \
-            need more time, and do not choose their own lease, lengthen that of the queue";
+        let text = format!("Leases of {name} run out before their messages are settled.");
+        let remedy = "After a failover or a lost consumer, this ends by itself. The server's log \
+            names slow consumers that are connected. If they do not choose their own lease, \
+            lengthen that of the queue";
         let seconds = (lease_ms.div_ceil(1_000) * 4).clamp(30, LEASE_MS_MAX / 1_000);
         self.entry(&text, remedy).run(&format!("queue alter {name} --lease {seconds}s"))
     }
@@ -187,7 +189,14 @@ impl Case<'_> {
         {
             let FailureKind { task, error, .. } = FailureKind::of(&letter);
             let task = if task.is_empty() { task } else { format!(", of the task {task},") };
-            text += &format!(" The first{task} has failed with: {error}");
+            // Without an error, `error` is the reason of the dead letter.
+            let end = match (letter.header(ERROR_HEADER), &*error) {
+                (None, "deliveries") => "has used up its deliveries, and left no error.".to_owned(),
+                (None, "expired") => "has expired.".to_owned(),
+                (None, "rejected") => "was rejected without an error.".to_owned(),
+                _ => format!("has failed with: {error}"),
+            };
+            text += &format!(" The first{task} {end}");
         }
         let remedy =
             "Correct their cause, and then retry or delete them. This shows them by task and error";

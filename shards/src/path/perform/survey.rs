@@ -95,6 +95,7 @@ impl Performer {
         if is_first {
             survey::catch_up(&mut self.stores, self.now);
             self.look_at_disk();
+            self.oversight.vitals.note_refusals(self.shard, &self.stats, self.now);
         }
         is_first
     }
