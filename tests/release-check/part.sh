@@ -37,6 +37,7 @@ packages) tests clients/python/tests/test_dist.py ;;
 compose) ((EUID == 0)) || { echo "release-check: run the part compose as root" >&2; exit 1; }
   scripts/setup.sh +{podman,podman-compose,runc,netavark,aardvark-dns,iptables,iproute2}
   within="unshare --net --mount" tests $here/test_compose.py ;;
-night) MINUTES=${MINUTES:-0} env -u RINGWAY scripts/night.sh ${ROWS:-} ;; # it builds its own
+night) unset RINGWAY BUILT_DIST # it builds its own
+  MINUTES=${MINUTES:-0} scripts/night.sh ${ROWS:-} ;;
 hosts) env "PROGRAM_$(uname -m | tr a-z A-Z)=$RINGWAY" tests/hosts/run.sh ${GUESTS:-} ;;
 esac
