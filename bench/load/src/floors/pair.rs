@@ -45,7 +45,7 @@ fn joined<T>(outcome: thread::Result<io::Result<T>>) -> io::Result<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::Read;
+    use std::io::{Read, Write};
 
     fn serve_one(listener: TcpListener) -> io::Result<()> {
         let (mut peer, _) = listener.accept()?;
@@ -63,7 +63,12 @@ mod tests {
     fn a_server_that_fails_is_the_cause_reported() {
         let cpus = CpuPair::choose(None, None).expect("this host tells its CPUs");
         let server = |_: TcpListener| Err(io::Error::other("blocked by the host"));
-        let client = |address: SocketAddr| TcpStream::connect(address)?.read(&mut [0]);
+        // A listener that closes during the handshake may send no reset until data arrives.
+        let client = |address: SocketAddr| {
+            let mut stream = TcpStream::connect(address)?;
+            stream.write_all(&[0])?;
+            stream.read(&mut [0])
+        };
         assert_eq!(run(cpus, server, client).unwrap_err().to_string(), "blocked by the host");
     }
 }
