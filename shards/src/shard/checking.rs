@@ -6,7 +6,9 @@ use super::Shard;
 use crate::queue::trials::{self, State};
 use crate::queue::{Store, StoreConfig};
 use crate::shedding::Shed;
+use crate::storage::archive::Archive;
 use crate::storage::checkpoint::Checkpoint;
+use crate::storage::reading::Reader;
 use crate::world::World;
 
 impl<W: World> Shard<W> {
@@ -51,6 +53,44 @@ impl<W: World> Shard<W> {
         true
     }
 
+    /// Panics unless its stores equal those that a start would restore from the directory now, those
+    /// of a standby, and those of a further checkpoint. Returns false if some changes are not
+    /// stored yet, so that nothing can be compared.
+    pub fn check_replays(&self, archive: &Archive) -> bool {
+        let stores = &self.performer.stores;
+        let is_stored = stores.journal().committed() == stores.journal().appended();
+        if !is_stored || self.waits_for_disk() || stores.iter().any(Store::has_changes) {
+            return false;
+        }
+        for partition in stores.partitions().of_shard(self.config.shard) {
+            let (live, logged) = (stores.get_at(partition), stored_changes(archive, partition));
+            let replay = |parts: &[Vec<u8>], prepare: fn(&mut Store)| {
+                let config = StoreConfig { partition: partition as u8, ..self.config.of_stores() };
+                let mut store = Store::new(config);
+                prepare(&mut store);
+                parts.iter().for_each(|part| store.apply(part).expect("the changes fit"));
+                store
+            };
+            let (started, mut rewritten) = (replay(&logged, Store::keep_outlines), Vec::new());
+            let written = started.write_state(&mut |part| {
+                rewritten.push(part.to_vec());
+                Ok(())
+            });
+            written.expect("it is in memory");
+            for (how, mut store) in [
+                ("a start", started),
+                ("a standby", replay(&logged, Store::stand_by)),
+                ("a checkpoint", replay(&rewritten, Store::keep_outlines)),
+            ] {
+                store.tell_time(live.time());
+                store.lead();
+                store.check_invariants();
+                live.check_replay(&store, how);
+            }
+        }
+        true
+    }
+
     /// Ends the shard, and panics unless its accounts fit the bytes that `weigh` finds freed.
     pub fn check_memory(mut self, weigh: fn(&mut dyn FnMut()) -> u64) {
         for store in self.performer.stores.iter_mut() {
@@ -71,4 +111,21 @@ impl<W: World> Shard<W> {
             });
         }
     }
+}
+
+/// Returns the changes of a partition in the checkpoint, and in the log files after it.
+fn stored_changes(archive: &Archive, partition: usize) -> Vec<Vec<u8>> {
+    let (checkpoint, partition, mut parts) = (archive.checkpoint(), partition as u16, Vec::new());
+    let mut keep = |changes: &[u8]| {
+        parts.push(changes.to_vec());
+        Ok(())
+    };
+    checkpoint.restore(partition, &mut keep).expect("the checkpoint is intact");
+    let mut reader = Reader::new([(partition, checkpoint.last(partition))].into_iter());
+    for log in archive.logs().iter().filter(|it| it.stored.header.has_entries_of(partition)) {
+        let file = log.open().expect("the log is there");
+        let read = reader.log((&log.stored, &file), &mut |_, changes, _| keep(changes));
+        read.expect("the log is intact");
+    }
+    parts
 }

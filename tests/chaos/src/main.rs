@@ -13,6 +13,7 @@
 //! | `storage`, `backlog` | the disk, the memory and the backlog of a run, and what they cost |
 //! | `cluster` | rounds with a cluster in place of the server |
 //! | `application` | rounds with pools, calls and workflows in place of those clients |
+//! | `requests` | rounds of requests from the tables of all operations, with little memory |
 //! | `year` | a compressed year of a shop in place of the rounds |
 //! | `member` | a client's process, from inside and from outside |
 //! | `tally`, `recovery`, `report` | figures, causes and the verdict |
@@ -25,6 +26,7 @@ mod ground;
 mod member;
 mod recovery;
 mod report;
+mod requests;
 mod room;
 mod round;
 mod server;
@@ -167,6 +169,10 @@ struct Settings {
     /// Give the application's pools all permissions, as those of older versions need
     #[arg(long, requires = "application")]
     trusted_pools: bool,
+    /// Send requests from the tables of all operations to servers with little memory and a small
+    /// disk. Each round has the next seed
+    #[arg(long, conflicts_with_all = ["application", "year", "data", "backlog", "only", "plant"])]
+    requests: bool,
     /// Play a year of a shop within --duration, and compare its last month with the second. The
     /// server restarts each week with an odd seed, and never with an even one
     #[arg(long, conflicts_with_all = ["application", "hosts", "data", "backlog", "only", "plant"])]
@@ -217,7 +223,8 @@ fn main() -> ExitCode {
     if let Err(sentence) = run(&settings, seed, data, &mut report) {
         report.violations.push(sentence);
     }
-    print!("{}", if settings.year { report.verdict() } else { report.to_string() });
+    let has_figures = !settings.year && !settings.requests;
+    print!("{}", if has_figures { report.to_string() } else { report.verdict() });
     if report.violations.is_empty() || settings.plant.is_some() || settings.hosts > 1 {
         // It is missing if no server has stored anything there.
         let _ = fs::remove_dir_all(&temporary);
@@ -242,6 +249,9 @@ fn run(settings: &Settings, seed: u64, data: &Path, report: &mut Report) -> Resu
     };
     if settings.application {
         return application::run((settings, program, seed), data, &interrupted, report);
+    }
+    if settings.requests {
+        return requests::run(settings, program, seed, data, &interrupted);
     }
     if settings.year {
         return year::run(settings, program, seed, data, &interrupted);

@@ -187,13 +187,29 @@ impl Server {
 
     /// The so many-th word after a name in a file of `/proc`, which is a number.
     pub fn number(&self, file: &str, name: &str, nth: usize) -> Result<u64, String> {
-        let path = format!("/proc/{}/{file}", self.child.id());
-        let text = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-        let rest = text.lines().find_map(|line| line.strip_prefix(name));
-        let word = rest.and_then(|rest| rest.split_whitespace().nth(nth));
-        let number = word.and_then(|word| word.parse().ok());
-        number.ok_or_else(|| format!("{path} has no number for {name}"))
+        number_of(self.child.id(), file, name, nth)
     }
+
+    pub fn process_id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Limits its private memory for good.
+    pub fn cap_data(&self, bytes: u64) {
+        // It fails if the server has ended, which shows elsewhere.
+        let cap = Rlimit { current: Some(bytes), maximum: Some(bytes) };
+        let _ = prlimit(Some(self.id()), Resource::Data, cap);
+    }
+}
+
+/// Like [`Server::number`], for any process.
+pub fn number_of(process: u32, file: &str, name: &str, nth: usize) -> Result<u64, String> {
+    let path = format!("/proc/{process}/{file}");
+    let text = fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
+    let rest = text.lines().find_map(|line| line.strip_prefix(name));
+    let word = rest.and_then(|rest| rest.split_whitespace().nth(nth));
+    let number = word.and_then(|word| word.parse().ok());
+    number.ok_or_else(|| format!("{path} has no number for {name}"))
 }
 
 /// Keeps the settings for Ringway in the environment of this process from a command.

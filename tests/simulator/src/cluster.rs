@@ -72,6 +72,6 @@ pub fn check_kept(store: &Store, partition: usize, log: &Sections, seed: u64) ->
     for (_, changes) in log.iter().filter(|it| usize::from(it.0) == partition) {
         replay.apply(changes).expect("the changes fit");
     }
-    store.check_replay(&replay);
+    store.check_replay(&replay, "its log");
     replay
 }

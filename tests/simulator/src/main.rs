@@ -56,6 +56,9 @@ struct Arguments {
     /// Runs such seeds with and without fast paths, and compares the results.
     #[arg(long, conflicts_with_all = ["canary", "backlog", "workflows", "data", "swarm"])]
     compare: bool,
+    /// Draws requests from the tables of all operations, and compares the stores with replays.
+    #[arg(long, conflicts_with_all = ["canary", "backlog", "workflows", "swarm", "compare", "year"])]
+    requests: bool,
     /// Plays a year of a shop, and compares its last month with the second. The server restarts
     /// each week with an odd seed, and never with an even one.
     #[arg(long, conflicts_with_all = ["canary", "backlog", "swarm", "compare", "steps", "trace"])]
@@ -104,14 +107,25 @@ fn main() -> ExitCode {
         arguments;
     let (swarm, run) = (arguments.swarm, if arguments.compare { compare } else { run });
     let shards = shards.map(usize::from);
-    let options =
-        Options { steps, shards, canary, planted: true, trace, workflows, data, backlog, swarm };
+    let options = Options {
+        steps,
+        shards,
+        canary,
+        planted: true,
+        trace,
+        workflows,
+        data,
+        backlog,
+        swarm,
+        requests: arguments.requests,
+    };
     // A failed assertion is a verdict here: it is reported below, with its seed.
-    std::panic::set_hook(Box::new(|panic| {
+    std::panic::set_hook(Box::new(move |panic| {
         if let Some(location) = panic.location()
             && !expects_panic()
         {
             eprintln!("an assertion failed at {location}");
+            trace.then(|| eprintln!("{}", std::backtrace::Backtrace::force_capture()));
         }
     }));
     println!("commit {}, {}", output("git", &["rev-parse", "HEAD"]), output("uname", &["-sr"]));

@@ -24,6 +24,7 @@ use ringway_checker::clients::queues::{self, QueuePlan, Scene};
 use ringway_checker::clients::relay::Relay;
 use ringway_checker::clients::uploads::Uploads;
 use ringway_checker::clients::workflows::Workflows;
+use ringway_generator::{Generator, Scale};
 use ringway_protocol::Level;
 use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::queue::trials::Reached;
@@ -81,6 +82,8 @@ pub struct Options {
     pub backlog: bool,
     /// Whether the seed chooses only a few features, and the habits of its clients.
     pub swarm: bool,
+    /// Whether requests are drawn from the tables of all operations, in the world of a swarm.
+    pub requests: bool,
 }
 
 impl Default for Options {
@@ -95,6 +98,7 @@ impl Default for Options {
             data: false,
             backlog: false,
             swarm: false,
+            requests: false,
         }
     }
 }
@@ -158,7 +162,9 @@ impl Failure {
         hash: u64,
     ) -> Self {
         let mut replay = replay(seed, options);
-        if let Some(swarm) = swarm {
+        if options.requests {
+            replay += " --requests";
+        } else if let Some(swarm) = swarm {
             sentences.insert(0, format!("{swarm:?}"));
             replay += if swarm.is_in_step { " --compare" } else { " --swarm" };
         }
@@ -188,7 +194,7 @@ pub fn run_in(
     options: Options,
     change: impl FnOnce(&mut Faults),
 ) -> Result<Report, Failure> {
-    let swarm = options.swarm.then(|| Swarm::draw(seed));
+    let swarm = swarm_of(seed, options);
     Ok(run_with(seed, options, swarm, change, |_| None)?.0)
 }
 
@@ -198,10 +204,18 @@ pub fn run_on(
     options: Options,
     cluster: impl FnOnce(Partitions) -> Box<dyn Cluster>,
 ) -> Result<Report, Failure> {
-    let mut swarm = options.swarm.then(|| Swarm::draw(seed));
+    let mut swarm = swarm_of(seed, options);
+    swarm.iter_mut().for_each(|swarm| swarm.judges_refusals = false);
     // The hosts would exchange heartbeats for the half minute that a frozen pool takes.
     swarm.iter_mut().for_each(|swarm| swarm.has_pools = false);
     Ok(run_with(seed, Options { data: true, ..options }, swarm, |_| (), |it| Some(cluster(it)))?.0)
+}
+
+fn swarm_of(seed: u64, options: Options) -> Option<Swarm> {
+    match options.requests {
+        true => Some(Swarm::for_requests(seed)),
+        false => options.swarm.then(|| Swarm::draw(seed)),
+    }
 }
 
 /// Runs a seed with given choices.
@@ -233,7 +247,8 @@ fn run_with(
     }
     let drawn = chance.between(1, 4) as usize;
     let shards = options.shards.unwrap_or(drawn);
-    let trace = Trace::new(options.trace);
+    // The generator prints its requests, between which all other events would be noise.
+    let trace = Trace::new(options.trace && !options.requests);
     let mut network = Network::new((shards, shards + 1), faults, chance.fork(), trace);
     if let Some(canary) = options.canary.filter(|_| options.planted) {
         network.plant(canary);
@@ -243,6 +258,14 @@ fn run_with(
     let play = || {
         let plans = plans(options, swarm, network.borrow().faults(), &mut chance);
         let mut scheduler = Scheduler::new(network.clone(), shards, plans, chance.fork(), cluster);
+        if let Some(swarm) = swarm.filter(|_| options.requests) {
+            return generate(
+                scheduler,
+                Generator::new(seed, Scale::Small, shards + 1),
+                options,
+                swarm,
+            );
+        }
         let account = add_clients(&mut scheduler, options, swarm, &mut chance);
         // Planted bugs and differences between paths have to show in what clients see.
         scheduler.shards.is_checked =
@@ -328,7 +351,6 @@ fn conclude(
     account: Option<Rc<Account>>,
 ) -> Result<(u64, u64), Vec<String>> {
     scheduler.calm();
-    let mut sentences = Vec::new();
     let settled = scheduler.settle_requests().and_then(|()| match &account {
         Some(account) => scheduler.consume_backlog(account).and_then(|bytes| account.judge(bytes)),
         None => scheduler.end_scripts(),
@@ -337,9 +359,33 @@ fn conclude(
     // Messages that no client has received are only lost if the queues are empty.
     let whole = swept.is_ok();
     let freed = swept.and_then(|()| account.map_or(Ok(()), |_| scheduler.await_room()));
-    if let Err(sentence) = freed.and_then(|()| scheduler.end()) {
-        sentences.push(sentence);
+    judge(scheduler, freed, whole)
+}
+
+/// Runs generated requests and judges them.
+fn generate(
+    mut scheduler: Scheduler,
+    mut generator: Generator,
+    options: Options,
+    swarm: &Swarm,
+) -> Result<(u64, u64), Vec<String>> {
+    if options.trace {
+        eprintln!("{swarm:?}\n{:?}", generator.plan());
     }
+    (scheduler.shards.is_checked, generator.is_traced) = (true, options.trace);
+    scheduler.run_requests(&mut generator, options.steps / 2, swarm.judges_refusals);
+    scheduler.calm();
+    let drained = scheduler.drain(&mut generator);
+    judge(scheduler, drained, true)
+}
+
+/// Ends a run whose queues should be empty. Messages only count as lost if it is `whole`.
+fn judge(
+    mut scheduler: Scheduler,
+    emptied: Result<(), String>,
+    whole: bool,
+) -> Result<(u64, u64), Vec<String>> {
+    let mut sentences = Vec::from_iter(emptied.and_then(|()| scheduler.end()).err());
     scheduler.tally_shards();
     let totals = scheduler.totals();
     scheduler.note_stalls();

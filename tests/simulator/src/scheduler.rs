@@ -5,6 +5,7 @@ mod crashes;
 mod ending;
 mod in_step;
 mod replicating;
+mod requests;
 
 use std::cell::RefCell;
 use std::rc::Rc;

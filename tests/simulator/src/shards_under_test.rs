@@ -5,12 +5,13 @@ mod cut;
 mod data;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 use ringway_checker::Event;
 use ringway_checker::clients::{ClientSide, relay};
+use ringway_generator::{PRODUCER_TOKEN, WORKER_TOKEN};
 use ringway_protocol::reply::{GROUP_COLUMNS, ListEntry};
 use ringway_protocol::{GroupId, Level, QueueId, QueueOptions};
 use ringway_shards::gateway::GatewayPorts;
@@ -174,6 +175,21 @@ impl ShardsUnderTest {
             }
         }
         all
+    }
+
+    /// Panics unless the stores equal what their data directory would restore.
+    pub fn check_replays(&self) {
+        let Storage::Data(data) = &self.storage else { return };
+        if !self.network.borrow().disk.has_failed() {
+            let compared = self.shards.iter().filter(|it| it.check_replays(data.archive())).count();
+            self.network.borrow_mut().count_many("shards compared with replays", compared as u64);
+        }
+    }
+
+    /// Returns the state of all queues.
+    pub fn facts(&mut self) -> BTreeSet<(usize, String)> {
+        let stores = self.shards.iter_mut().flat_map(|shard| shard.stores().iter()).enumerate();
+        stores.flat_map(|(at, store)| store.facts().into_iter().map(move |it| (at, it))).collect()
     }
 
     /// Leaves no free room on the disk of the data directory, or gives the room back.
@@ -400,14 +416,23 @@ fn messages_of_relay(shard: &mut Shard<SimWorld>) -> u64 {
     messages
 }
 
-/// Returns one user with this token and all permissions, or `None` for an empty token.
+/// Returns a user with this token and all permissions, one who may only put, and one who may only
+/// take. Returns `None` for an empty token.
 fn users(token: &[u8], shards: usize) -> Option<Registry> {
     let all = || vec![Scope::new("*").expect("it stands for all queues")];
-    let permissions = Permissions { put: all(), take: all(), administer: all(), operate: true };
-    let user =
-        User { name: "shop".into(), token: Some(hash(token)), permissions, ..User::default() };
-    let registry = || Registry::new(Some(&[user]), Quotas::new(&[], shards)?);
-    (!token.is_empty()).then(|| registry().expect("one user is within all limits"))
+    let users = [
+        ("shop", token, Permissions { put: all(), take: all(), administer: all(), operate: true }),
+        ("producer", PRODUCER_TOKEN, Permissions { put: all(), ..Permissions::default() }),
+        ("worker", WORKER_TOKEN, Permissions { take: all(), ..Permissions::default() }),
+    ];
+    let users = users.map(|(name, token, permissions)| User {
+        name: name.into(),
+        token: Some(hash(token)),
+        permissions,
+        ..User::default()
+    });
+    let registry = || Registry::new(Some(&users), Quotas::new(&[], shards)?);
+    (!token.is_empty()).then(|| registry().expect("three users are within all limits"))
 }
 
 fn config(

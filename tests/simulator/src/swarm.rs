@@ -54,6 +54,8 @@ pub(crate) struct Swarm {
     pub without: Vec<FastPath>,
     /// Whether the plane finishes all work after each step of a client: see [`crate::compare`].
     pub is_in_step: bool,
+    /// Whether it finishes all work after each generated request, to judge the refused ones.
+    pub judges_refusals: bool,
 }
 
 impl Swarm {
@@ -72,6 +74,20 @@ impl Swarm {
             swarm.sizes.push((Size::Slice, chance.pick(&[1, 5_000, 50_000])));
         }
         swarm.has_pools = chance.once_in(8);
+        swarm
+    }
+
+    /// Draws the world for generated requests. Most seeds store their queues.
+    pub fn for_requests(seed: u64) -> Self {
+        let chance = &mut Chance::new(seed.rotate_left(32) ^ 2);
+        let mut swarm = Self { features: Vec::new(), ..Self::by_chance(chance) };
+        if chance.once_in(3) {
+            swarm.sizes.push((Size::Slice, chance.pick(&[1, 5_000, 50_000])));
+        }
+        swarm.judges_refusals = chance.once_in(3);
+        if swarm.judges_refusals {
+            swarm.hardships.retain(|it| !matches!(it, Hardship::World | Hardship::Disk));
+        }
         swarm
     }
 
@@ -104,6 +120,7 @@ impl Swarm {
             sizes,
             without: chance.few(FastPath::ALL, most_off),
             is_in_step: false,
+            judges_refusals: false,
         }
     }
 
@@ -243,7 +260,7 @@ impl Swarm {
             buffers,
             ..if has(Hardship::World) { drawn.clone() } else { Faults::none() }
         };
-        if self.is_in_step {
+        if self.is_in_step || self.judges_refusals {
             Faults { delay_ns_max: 0, pipe_bytes: 4 << 20, ..world }
         } else {
             world

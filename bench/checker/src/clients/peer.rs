@@ -165,11 +165,21 @@ impl Peer {
         shard: Option<u16>,
         outside: &mut Outside<'_>,
     ) -> Option<Self> {
+        let token = outside.network.token().to_vec();
+        Self::connect_as(listener, shard, &token, outside)
+    }
+
+    /// Like [`Peer::connect_to`], as the user with this token.
+    pub fn connect_as(
+        listener: usize,
+        shard: Option<u16>,
+        token: &[u8],
+        outside: &mut Outside<'_>,
+    ) -> Option<Self> {
         let connection = outside.network.connect(listener)?;
         *outside.connections += 1;
         let mut peer = Self { connection, name: *outside.connections, ..Self::default() };
-        let token = outside.network.token().to_vec();
-        let greeting = Request::Greet(Greet::new(&token));
+        let greeting = Request::Greet(Greet::new(token));
         Server { peer: &mut peer, outside }.ask(
             Asked::Greet,
             Ask::Other,

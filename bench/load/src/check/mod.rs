@@ -12,3 +12,4 @@ mod sockets;
 
 pub use report::CheckReport;
 pub use run::run;
+pub use sockets::Sockets;

@@ -133,7 +133,7 @@ impl Check {
         let workers = (0..settings.connections).map(worker).collect();
         let vandals = settings.connections / CLIENTS_PER_VANDAL;
         let vandals = (0..vandals).map(|_| Vandal::new(chance.fork(), shards + 1)).collect();
-        let sockets = Sockets::new(listeners, settings);
+        let sockets = Sockets::new(listeners).logged_in(settings);
         let mut checker = Checker::with_slack(SLACK_NS);
         if local {
             // Another host's wall clock is not known here: times of day are not judged there.

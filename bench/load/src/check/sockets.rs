@@ -41,20 +41,26 @@ struct Open {
 
 impl Sockets {
     /// No sockets yet, to a plane that listens there.
-    pub fn new(listeners: Vec<SocketAddr>, settings: &Settings) -> Self {
+    pub fn new(listeners: Vec<SocketAddr>) -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
             epoch: Instant::now(),
             began_ms: since.as_millis() as u64,
             listeners,
-            token: settings.token.as_bytes().to_vec(),
-            tls: settings.tls.clone(),
-            address: settings.address.clone(),
+            token: Vec::new(),
+            tls: None,
+            address: String::new(),
             open: HashMap::new(),
             made: 0,
             moved: 0,
             tally: BTreeMap::new(),
         }
+    }
+
+    /// Connects with the token and the encryption of a load.
+    pub(super) fn logged_in(self, settings: &Settings) -> Self {
+        let (tls, address) = (settings.tls.clone(), settings.address.clone());
+        Self { token: settings.token.as_bytes().to_vec(), tls, address, ..self }
     }
 
     /// Bytes that went either way so far.

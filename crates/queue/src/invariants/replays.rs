@@ -1,4 +1,5 @@
-//! Compares a store that has passed to the next plane with a replay of its log.
+//! Describes the state of a store as a set of facts, so that tests can compare it with a replay of
+//! its changes, or with its state before a refused request.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -7,37 +8,78 @@ use std::io::Write;
 use crate::log::changes::Change;
 use crate::log::logs::SCHEDULED;
 use crate::log::piece::Piece;
-use crate::replay::record::{Writer, time_at, write_queue};
+use crate::replay::record::{Writer, runs, time_at, write_queue};
 use crate::state::queue::Queue;
 use crate::store::Store;
 
+type Facts = BTreeSet<String>;
+
 impl Store {
-    /// Panics unless `replay` has the same queues, groups, stored messages, leases and instances of
-    /// workflows. The ends of leases may differ, since each new plane extends them.
-    pub fn check_replay(&self, replay: &Self) {
-        assert_eq!(self.queue_ids(), replay.queue_ids(), "a kept store has the queues of its log");
+    /// Panics unless `replay` has the same state. If it has [taken over](Store::lead), this includes
+    /// the state that it has derived. The ends of leases may differ, since each start extends them.
+    pub fn check_replay(&self, replay: &Self, how: &str) {
+        assert_eq!(self.queue_ids(), replay.queue_ids(), "a store has the queues of its log");
+        let has_derived = !replay.segments.changes.follows;
         for (own, replayed) in self.catalog.iter().zip(replay.catalog.iter()) {
             // A purge is recorded at once, and carried out over many turns.
             let is_purged = self.purges.iter().any(|purge| purge.queue == own.id);
             let has_messages = !own.options.level.is_memory() && !is_purged;
-            let [kept, logged] = [(self, own), (replay, replayed)].map(|(store, queue)| {
-                let mut facts = BTreeSet::from([definition(queue)]);
+            let [live, logged] = [(self, own), (replay, replayed)].map(|(store, queue)| {
+                let mut facts = definition(queue);
                 if has_messages {
-                    store.list_messages(queue, &mut facts);
-                    store.list_instances(queue, &mut facts);
+                    store.list_stored(queue, &mut facts);
+                    has_derived.then(|| list_derived(queue, &mut facts));
                 }
                 facts
             });
-            let (name, more, less) = (own.name.as_str(), &kept - &logged, &logged - &kept);
-            assert!(kept == logged, "the kept queue {name} has {more:?}, and its log {less:?}");
+            let (name, more, less) = (own.name.as_str(), &live - &logged, &logged - &live);
+            let [more, less] = [&more, &less].map(|it| Vec::from_iter(it.iter().take(5)));
+            assert!(live == logged, "the queue {name} has {more:?}, and {how} {less:?}");
         }
     }
 
-    fn list_messages(&self, queue: &Queue, facts: &mut BTreeSet<String>) {
+    /// Returns the state of all queues, without their counters and timers.
+    pub fn facts(&self) -> Facts {
+        let mut all = Facts::new();
+        for queue in self.catalog.iter() {
+            let mut facts = definition(queue);
+            self.list_stored(queue, &mut facts);
+            list_derived(queue, &mut facts);
+            all.extend(facts.iter().map(|fact| format!("{}: {fact}", queue.name.as_str())));
+        }
+        all
+    }
+
+    fn list_stored(&self, queue: &Queue, facts: &mut Facts) {
+        self.list_messages(queue, facts);
+        let mut add = |change: &Change<'_>| {
+            match change {
+                // Each store drops the long payloads of parts at its own time.
+                Change::Instance { id, part, .. } | Change::OutlinedPart { id, part, .. } => {
+                    facts.insert(format!("{id} has {part}"));
+                }
+                Change::JobsEnded { jobs, .. } => {
+                    facts.extend(jobs.iter().map(|it| format!("{it:?}")))
+                }
+                _ => facts.extend([text_of(change)]),
+            }
+            Ok::<_, Infallible>(())
+        };
+        let Ok(()) = self.write_workflow(queue.id.slot() as u32, &mut add);
+        let Ok(()) = queue.known_jobs().map_or(Ok(()), |jobs| jobs.write(&mut add));
+    }
+
+    fn list_messages(&self, queue: &Queue, facts: &mut Facts) {
         let segments = &self.segments;
-        for segment in queue.logs.iter().flat_map(|it| it.slots(segments)).map(|it| &segments[it]) {
-            let live = (segment.first_sequence..segment.end()).filter(|it| !segment.is_gone(*it));
-            facts.extend(live.map(|sequence| format!("{sequence} lives")));
+        for slot in queue.logs.iter().flat_map(|it| it.slots(segments)) {
+            for (first, end, is_kept) in runs(&segments[slot]) {
+                facts.extend((first..end).map(|sequence| match is_kept {
+                    true => format!("{sequence} is kept"),
+                    false => {
+                        format!("{sequence} lives since {}", segments[slot].put_at_ms(sequence))
+                    }
+                }));
+            }
         }
         for (index, group) in queue.groups.iter() {
             let mut add = |state: &str, piece: Piece| {
@@ -48,7 +90,14 @@ impl Store {
                 let state = format!("{:?}", lease.id);
                 lease.unsettled_pieces(segments).for_each(|piece| add(&state, piece));
             }
-            group.delayed.iter().flat_map(|it| it.from(0)).for_each(|it| add("delayed", it.0));
+            for delayed in group.delayed.iter() {
+                for (piece, _) in delayed.from(0) {
+                    add(
+                        &format!("delayed {:?}", delayed.dead_letter_reason(piece.sequence)),
+                        piece,
+                    );
+                }
+            }
             group.keys.pieces().for_each(|piece| add("waiting", *piece));
             for log in (0..SCHEDULED).filter_map(|priority| queue.logs.get(priority)) {
                 log.cursors.at(index).returned_from(segments, 0).for_each(|it| add("waiting", it));
@@ -59,29 +108,47 @@ impl Store {
             }
         }
     }
+}
 
-    fn list_instances(&self, queue: &Queue, facts: &mut BTreeSet<String>) {
-        let Ok(()) = self.write_workflow(queue.id.slot() as u32, |change| {
-            match change {
-                // Each store drops the long payloads of parts at its own time.
-                Change::Instance { id, part, .. } => facts.insert(format!("{id} has {part}")),
-                Change::Workflow { version, text, .. } => {
-                    facts.insert(format!("{version}: {text}"))
-                }
-                _ => false,
-            };
-            Ok::<_, Infallible>(())
-        });
+/// Adds the state that no change records, as far as clients can see it.
+fn list_derived(queue: &Queue, facts: &mut Facts) {
+    for (index, group) in queue.groups.iter() {
+        let (ready, blocked) = (queue.ready_for(index, group), group.keys.blocked());
+        facts.insert(format!("group {index} has {ready} ready and {blocked} blocked"));
+    }
+    let Some(jobs) = queue.known_jobs() else { return };
+    for job in jobs.unfinished().map(|slot| jobs[slot]) {
+        let is_cancelled = jobs.cancelling.contains(&job.sequence);
+        let (id, sequence, group) = (job.id, job.sequence, jobs.group);
+        facts.insert(format!("job {id} is {sequence} of {group}, cancelled: {is_cancelled}"));
     }
 }
 
-/// Returns the options, features, groups, bindings and parts of a queue.
-fn definition(queue: &Queue) -> String {
+/// Returns the options, features, groups, bindings, parts, moves and schedules of a queue.
+fn definition(queue: &Queue) -> Facts {
     let (mut changes, mut time) = (Vec::new(), Vec::new());
     let mut write = |part: &[u8]| changes.write_all(part);
     let mut writer = Writer::new(&mut write);
     write_queue(queue, &mut writer).and_then(|()| writer.flush()).expect("it is in memory");
     // The changes begin with the time of the last use, which is not recorded.
     time_at(queue.used_ns / 1_000_000).encode(&mut time);
-    format!("{} {}", changes[time.len()..].escape_ascii(), queue.settings_json())
+    let limits = queue.features().map(|it| it.limits()).unwrap_or_default();
+    let moves = queue.known_featured().filter(|it| !it.moves.tasks.is_empty());
+    let mut facts = Facts::from([
+        changes[time.len()..].escape_ascii().to_string(),
+        queue.settings_json(),
+        format!("{limits:?}"),
+        moves.map(|it| it.moves.to_json()).unwrap_or_default(),
+    ]);
+    for control in queue.control.iter() {
+        let Ok(()) = control.schedules.write(0, |change| {
+            facts.insert(text_of(change));
+            Ok::<_, Infallible>(())
+        });
+    }
+    facts
+}
+
+fn text_of(change: &Change<'_>) -> String {
+    format!("{change:?}")
 }

@@ -349,7 +349,7 @@ pub(crate) fn time_at(ms: u64) -> Change<'static> {
 /// Returns the runs of messages in a segment that are neither gone nor erased. Each run has its
 /// first sequence, the sequence after its last message, and whether it is only kept for later
 /// groups.
-fn runs(segment: &Segment) -> impl Iterator<Item = (u64, u64, bool)> + '_ {
+pub(crate) fn runs(segment: &Segment) -> impl Iterator<Item = (u64, u64, bool)> + '_ {
     let mut index = 0;
     std::iter::from_fn(move || {
         let (erased, left) = segment.done.next_of_use(index, segment.messages);

@@ -16,7 +16,7 @@ mod judge;
 mod ledger;
 mod programs;
 mod round;
-mod servers;
+pub mod servers;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
 //! The server or the cluster on which the application runs, and the faults that hit it.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -12,11 +13,11 @@ use rustix::process::Signal;
 use crate::Settings;
 use crate::cluster::faults::cause;
 use crate::cluster::groups::list;
-use crate::cluster::hosts::Hosts;
+use crate::cluster::hosts::{Hosts, ip};
 use crate::cluster::relay::Relay;
 use crate::fault::Fault;
 use crate::ground::{Ground, Recipe};
-use crate::server::{Launch, Log};
+use crate::server::{Launch, Log, Server};
 
 /// How long a server stands still. That is much less than the heartbeat of its clients.
 const STOP_MS: (u64, u64) = (300, 3_000);
@@ -61,6 +62,25 @@ impl Servers {
         match self {
             Self::One { ground, .. } => ground.proxy.address(),
             Self::Cluster { hosts, .. } => hosts.address(),
+        }
+    }
+
+    /// The addresses of the servers themselves.
+    pub fn sockets(&self) -> Vec<SocketAddr> {
+        match self {
+            Self::One { ground, .. } => vec![ground.address],
+            Self::Cluster { hosts, .. } => {
+                let address = |host| format!("{}:7311", ip(host)).parse().expect("it is valid");
+                (0..hosts.servers.len()).map(address).collect()
+            }
+        }
+    }
+
+    /// The processes that serve now.
+    pub fn processes(&mut self) -> &mut [Server] {
+        match self {
+            Self::One { ground, .. } => std::slice::from_mut(&mut ground.server),
+            Self::Cluster { hosts, .. } => &mut hosts.servers,
         }
     }
 

@@ -133,12 +133,7 @@ impl Scheduler {
             if now_ns >= until_ns {
                 break;
             }
-            let before = self.network.borrow().trace().events();
-            self.round();
-            let events = self.network.borrow().trace().events();
-            quiet = if events == before { quiet + 1 } else { 0 };
-            let by_ns = if quiet > QUIET_ROUNDS { self.quiet_ns() } else { 1_000 };
-            self.network.borrow_mut().advance(by_ns);
+            self.pass_round(&mut quiet);
         }
         let mut open: Vec<String> = self.workers.iter().flat_map(Worker::waiting).collect();
         open.push(self.sweeper.waiting());
@@ -147,6 +142,16 @@ impl Scheduler {
         open.truncate(OPEN_SHOWN_MAX);
         let (open, sleep) = (open.join("; "), &self.sleep);
         Err(format!("it never came about that {what}: {open}; shards: {sleep:?}"))
+    }
+
+    /// Runs a round, and lets time pass. `quiet` counts the rounds without an event.
+    pub(super) fn pass_round(&mut self, quiet: &mut u32) {
+        let before = self.network.borrow().trace().events();
+        self.round();
+        let events = self.network.borrow().trace().events();
+        *quiet = if events == before { *quiet + 1 } else { 0 };
+        let by_ns = if *quiet > QUIET_ROUNDS { self.quiet_ns() } else { 1_000 };
+        self.network.borrow_mut().advance(by_ns);
     }
 
     /// Everything gets on once.
@@ -167,7 +172,7 @@ impl Scheduler {
             this.scripts.iter_mut().for_each(|script| script.step(outside));
         });
         let abandoned = self.network.borrow().any_abandoned();
-        if !abandoned && self.is_answered() && !self.awaits_reread() {
+        if !abandoned && !self.workers.is_empty() && self.is_answered() && !self.awaits_reread() {
             self.with_outside(|outside, this| this.sweeper.step(outside));
         }
     }

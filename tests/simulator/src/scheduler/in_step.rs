@@ -77,7 +77,7 @@ impl Scheduler {
         self.network.borrow_mut().advance(next_ns - now_ns);
     }
 
-    fn finish_work(&mut self) {
+    pub(super) fn finish_work(&mut self) {
         let mut idle = 0;
         for _ in 0..ROUNDS_MAX {
             let events = self.network.borrow().trace().events();

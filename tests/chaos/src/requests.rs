@@ -1,0 +1,210 @@
+//! Rounds in which the [generator](ringway_generator) sends any request to servers with little
+//! memory and a small disk. They have to stay up and within their memory, start again after each
+//! fault, and let workers finish all work.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use ringway_checker::Checker;
+use ringway_checker::chance::Chance;
+use ringway_checker::clients::{Found, Outside};
+use ringway_generator::{Generator, Scale, Stage, drain};
+use ringway_load::check::Sockets;
+
+use crate::Settings;
+use crate::application::servers::Servers;
+use crate::cluster::hosts;
+use crate::fault::Fault;
+use crate::server::{Launch, Server, number_of};
+use crate::storage::Disk;
+
+const MEMORY_MIB: u64 = 64;
+const DISK_MIB: u64 = 128;
+/// What a server may have beyond `--memory`, and what a `data` command may have: see the manual.
+const ALLOWANCE_MIB: u64 = 32;
+const COMMAND_MIB: u64 = 64;
+/// The cap on private mappings, which include the unused parts of stacks. An allocation beyond it
+/// ends the server, however briefly it was needed.
+const CAP_MIB: u64 = 256;
+
+/// The longest load of a round. Short rounds try more seeds.
+const LOAD: Duration = Duration::from_secs(6);
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+
+type Checked<T = ()> = Result<T, String>;
+
+pub fn run(
+    settings: &Settings,
+    program: PathBuf,
+    seed: u64,
+    folder: &Path,
+    interrupted: &AtomicBool,
+) -> Checked {
+    let disk = (settings.hosts == 1).then(|| Disk::mount(folder, DISK_MIB)).transpose();
+    let _disk = disk.inspect_err(|why| println!("without a limit on the disk: {why}"));
+    let (data, copy) = (folder.join("queues"), folder.with_extension("copy"));
+    let mut more = vec![format!("--memory={MEMORY_MIB}MiB")];
+    more.extend((settings.hosts == 1).then(|| "--spin=0s".into()));
+    more.extend_from_slice(&settings.serve);
+    let launch = Launch { program: program.clone(), more, token: String::new() };
+    let servers = Servers::start(settings, launch, &data, seed)?;
+    let data = if settings.hosts == 1 { data } else { hosts::data(0).into() };
+    let mut run = Run { settings, servers, program, data, copy, peak_mib: 0 };
+    let began = Instant::now();
+    for seed in seed.. {
+        if began.elapsed() > *settings.duration || interrupted.load(Ordering::Relaxed) {
+            break;
+        }
+        let played = run.round(seed).map_err(|why| format!("the round with seed {seed}: {why}"));
+        println!("{:8.1} s  seed {seed}: {}", began.elapsed().as_secs_f64(), played?);
+    }
+    run.servers.end()
+}
+
+struct Run<'a> {
+    settings: &'a Settings,
+    servers: Servers,
+    program: PathBuf,
+    data: PathBuf,
+    /// The place for a backup of `data`.
+    copy: PathBuf,
+    /// The most private memory of a server in this round.
+    peak_mib: u64,
+}
+
+impl Run<'_> {
+    fn round(&mut self, seed: u64) -> Checked<String> {
+        let (mut chance, addresses) = (Chance::new(!seed), self.servers.sockets());
+        let mut generator = Generator::new(seed, Scale::Large, addresses.len());
+        println!("            {:?}", generator.plan());
+        let [is_loading, may_drain] = [true, false].map(|it| Arc::new(AtomicBool::new(it)));
+        let flags = [is_loading.clone(), may_drain.clone()];
+        // The thread is left behind if a server fails.
+        let clients = thread::spawn(move || {
+            let mut stage = Real::new(addresses);
+            while !flags[1].load(Ordering::Relaxed) {
+                generator.is_active = flags[0].load(Ordering::Relaxed);
+                stage.lend(&mut |outside| generator.step(outside));
+                stage.pass();
+            }
+            drain(&mut generator, &mut stage).map(|()| generator.totals())
+        });
+        self.peak_mib = 0;
+        let load = LOAD.min(*self.settings.round);
+        self.watch_for(load.mul_f64(chance.between(1, 9) as f64 / 10.0))?;
+        let fault = self.cause_fault(&mut chance)?;
+        self.watch_for(load / 2)?;
+        is_loading.store(false, Ordering::Relaxed);
+        let command_mib = self.back_up()?;
+        may_drain.store(true, Ordering::Relaxed);
+        self.watch(|| clients.is_finished())?;
+        let drained = clients.join().map_err(|_| "the clients have panicked")?;
+        let [done, refused] = drained.map_err(|why| self.with_logs(&why))?;
+        Ok(format!(
+            "{done} requests carried out, {refused} refused, {fault:?}; a server had {} MiB, and a \
+             command {command_mib} MiB",
+            self.peak_mib
+        ))
+    }
+
+    fn cause_fault(&mut self, chance: &mut Chance) -> Checked<Fault> {
+        let all = [Fault::KillServer, Fault::DrainServer, Fault::MoveLeader, Fault::KillAll];
+        let fault = chance.pick(&all[..if self.settings.hosts == 1 { 2 } else { 4 }]);
+        self.servers.suffer(fault, chance, || Ok(())).map(|_| fault)
+    }
+
+    fn watch_for(&mut self, time: Duration) -> Checked {
+        let until = Instant::now() + time;
+        self.watch(|| Instant::now() >= until)
+    }
+
+    /// Requires that all servers run and keep to their memory, until something is done.
+    fn watch(&mut self, mut is_done: impl FnMut() -> bool) -> Checked {
+        while !is_done() {
+            for server in self.servers.processes() {
+                if server.has_ended() {
+                    return Err(format!(
+                        "a server ended with {}: {}",
+                        server.end()?,
+                        server.said()
+                    ));
+                }
+                server.cap_data(CAP_MIB << 20);
+                self.peak_mib = self.peak_mib.max(private_mib(server.process_id()));
+            }
+            if self.peak_mib > MEMORY_MIB + ALLOWANCE_MIB {
+                let used = format!("a server has used {} of {MEMORY_MIB} MiB", self.peak_mib);
+                return Err(self.with_logs(&used));
+            }
+            thread::sleep(LOOK_EVERY);
+        }
+        Ok(())
+    }
+
+    /// Makes a backup and checks it. Returns the most private memory of these two commands.
+    fn back_up(&mut self) -> Checked<u64> {
+        let (mut peak_mib, paths) = (0, [self.data.clone(), self.copy.clone()]);
+        for (verb, paths) in [("backup", &paths[..]), ("check", &paths[1..])] {
+            let mut command = Command::new(&self.program);
+            command.args(["data", verb]).args(paths).stdout(Stdio::null()).stderr(Stdio::piped());
+            let mut child = command.spawn().map_err(|error| error.to_string())?;
+            self.watch(|| {
+                peak_mib = peak_mib.max(private_mib(child.id()));
+                !matches!(child.try_wait(), Ok(None))
+            })?;
+            let output = child.wait_with_output().map_err(|error| error.to_string())?;
+            if !output.status.success() || peak_mib > COMMAND_MIB {
+                let (status, said) = (output.status, String::from_utf8_lossy(&output.stderr));
+                return Err(format!("`data {verb}` used {peak_mib} MiB, with {status}: {said}"));
+            }
+        }
+        fs::remove_dir_all(&self.copy).map(|()| peak_mib).map_err(|error| error.to_string())
+    }
+
+    fn with_logs(&mut self, why: &str) -> String {
+        let logs = self.servers.processes().iter().map(Server::said);
+        format!("{why}; the servers said:\n{}", String::from_iter(logs))
+    }
+}
+
+/// Returns 0 for a process that has just ended.
+fn private_mib(process: u32) -> u64 {
+    number_of(process, "status", "RssAnon:", 0).unwrap_or(0) >> 10
+}
+
+/// Real sockets and real time.
+struct Real {
+    sockets: Sockets,
+    moved_bytes: u64,
+    connections: u64,
+}
+
+impl Real {
+    fn new(addresses: Vec<SocketAddr>) -> Self {
+        Self { sockets: Sockets::new(addresses), moved_bytes: 0, connections: 0 }
+    }
+}
+
+impl Stage for Real {
+    fn lend(&mut self, act: &mut dyn FnMut(&mut Outside<'_>)) {
+        // No history is judged, since the faults end connections at any time.
+        let (checker, found) = (&mut Checker::new(), &mut Found::default());
+        let (network, connections) = (&mut self.sockets, &mut self.connections);
+        act(&mut Outside { network, checker, connections, messages: &mut 0, found });
+    }
+
+    fn pass(&mut self) {
+        if std::mem::replace(&mut self.moved_bytes, self.sockets.moved()) == self.sockets.moved() {
+            self.rest(100_000);
+        }
+    }
+
+    fn rest(&mut self, ns: u64) {
+        thread::sleep(Duration::from_nanos(ns));
+    }
+}
