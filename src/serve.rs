@@ -16,7 +16,7 @@ use ringway_shards::machine::driver;
 use ringway_shards::machine::linux::LinuxConfig;
 use ringway_shards::machine::probe::{self, Finding, Probe, ProbeOptions, Severity};
 use ringway_shards::machine::sizing::{Resources, THREADS_REMEDY};
-use ringway_shards::machine::{affinity, cgroup, clock, memory_use};
+use ringway_shards::machine::{affinity, cgroup, clock, memory_use, panics};
 use ringway_shards::plane::{Plane, PlaneConfig, StartError};
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::files::FileSizes;
@@ -97,6 +97,7 @@ impl Server {
 
 /// Serves until a signal, then drains.
 pub fn run(arguments: &ServeArguments) -> Outcome {
+    panics::make_all_threads_vital();
     ringway_shards::machine::heap::limit_free_memory();
     let mut settings = Settings::read(&arguments.flags)?;
     let files = WatchedFiles::new(&settings);

@@ -42,6 +42,7 @@ use ringway_gateway::Gateway;
 use ringway_gateway::cluster::{Answer, Cluster, Request, Survey};
 use ringway_protocol::greeting::ClusterId;
 use ringway_protocol::{Code, Rejection};
+use ringway_shards::machine::panics;
 use ringway_shards::gateway::GatewayPorts;
 use ringway_shards::machine::listeners::Listener;
 use ringway_shards::machine::{clock, probe};
@@ -54,7 +55,6 @@ use ringway_shards::storage::format::NEWEST_VERSION;
 use ringway_shards::users::User;
 use std::io;
 use std::net::SocketAddr;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -325,15 +325,9 @@ fn spawn<E: std::fmt::Display>(
     run: impl FnOnce() -> Result<(), E> + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
     thread::Builder::new().name(name.to_owned()).spawn(|| {
-        match catch_unwind(AssertUnwindSafe(run)) {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                eprintln!(
-                    "ringway: {error}; this host ends, so that the others continue without it"
-                );
-                std::process::exit(1);
-            }
-            Err(_) => std::process::abort(),
+        if let Err(error) = panics::vital(run) {
+            eprintln!("ringway: {error}; this host ends, so that the others continue without it");
+            std::process::exit(1);
         }
     })
 }

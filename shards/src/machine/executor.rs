@@ -12,13 +12,10 @@
 //! files and wake-ups, so the turn task makes room with [`ParkEvent::yield_if_due`]. And it can
 //! sleep although a task is runnable if its preempt timer fires at a bad moment, so that timer is
 //! made rare, and a heartbeat ends such a sleep.
-//!
-//! A panic on an executor thread aborts the process before anything unwinds. The other shards must
-//! not continue without the lost one, and unwinding would free buffers that the kernel still writes
-//! to.
 
 use super::affinity::{self, Pinning};
 use super::doorbell::Doorbell;
+use super::panics;
 use super::plain;
 use super::ring::when_returned;
 use super::sizing::THREADS_REMEDY;
@@ -30,9 +27,8 @@ use glommio::io::BufferedFile;
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
 use std::cell::Cell;
 use std::future::Future;
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::{AsFd, FromRawFd, IntoRawFd};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
@@ -159,7 +155,6 @@ where
     Task: Future + 'static,
     Task::Output: Send + 'static,
 {
-    abort_on_panic_of_executors();
     let (started, outcome) = sync_channel(1);
     let thread_name = name.to_owned();
     let thread = std::thread::Builder::new()
@@ -190,8 +185,7 @@ where
     Make: FnOnce() -> Task,
     Task: Future + 'static,
 {
-    ON_PANIC.set(OnPanic::Abort);
-    let work = || {
+    panics::vital(|| {
         // `spawn` waits for the outcome, so the channel is open.
         let executor = match pin(name, cpu).and_then(|()| executor(name, glommio)) {
             Ok(executor) => executor,
@@ -203,12 +197,7 @@ where
             glommio::spawn_local(heartbeat()).detach();
             make().await
         }))
-    };
-    match catch_unwind(AssertUnwindSafe(work)) {
-        Ok(output) => output,
-        // This is reached only if the program has replaced the panic hook.
-        Err(_) => abort(),
-    }
+    })
 }
 
 /// Pins the thread with `core_affinity`, because glommio reads the whole topology from /sys for
@@ -241,11 +230,8 @@ fn executor(name: &str, glommio: Glommio) -> Result<Option<LocalExecutor>, Execu
     let made = when_returned(|| {
         let builder = LocalExecutorBuilder::new(Placement::Unbound).name(name);
         let builder = builder.io_memory(FILE_IO_BYTES).ring_depth(RING_DEPTH);
-        let make = AssertUnwindSafe(|| builder.preempt_timer(PREEMPT_INTERVAL).make());
         // glommio panics if it gets no thread for its blocking calls.
-        ON_PANIC.set(OnPanic::StaySilent);
-        let made = catch_unwind(make);
-        ON_PANIC.set(OnPanic::Abort);
+        let made = panics::catch(|| builder.preempt_timer(PREEMPT_INTERVAL).make());
         let made = made.map_err(|_| io::Error::other(format!("no thread; {THREADS_REMEDY}")))?;
         made.map_err(|error| match error {
             GlommioError::IoError(error) => error,
@@ -409,48 +395,6 @@ impl ParkEvent {
         let Some(event) = self.event else { return Ok(()) };
         event.close().await.map_err(io::Error::from)
     }
-}
-
-/// What the panic hook does on a thread.
-#[derive(Clone, Copy)]
-enum OnPanic {
-    Report,
-    /// It reports the panic, and ends the process.
-    Abort,
-    /// The thread catches the panic, and returns an error.
-    StaySilent,
-}
-
-thread_local! {
-    static ON_PANIC: Cell<OnPanic> = const { Cell::new(OnPanic::Report) };
-}
-
-/// Extends the process's panic hook, once. A panic on an executor thread is reported as usual, and
-/// then ends the process.
-fn abort_on_panic_of_executors() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let report = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |info| match ON_PANIC.get() {
-            OnPanic::Report => report(info),
-            OnPanic::Abort => {
-                report(info);
-                abort();
-            }
-            OnPanic::StaySilent => {}
-        }));
-    });
-}
-
-fn abort() -> ! {
-    let thread = std::thread::current();
-    let name = thread.name().unwrap_or("executor");
-    // stderr may be closed, and `eprintln!` would panic then.
-    let _ = writeln!(
-        io::stderr(),
-        "ringway: '{name}' panicked; aborting, because the other shards must not serve without it"
-    );
-    std::process::abort()
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ pub mod listeners;
 pub mod loan;
 pub mod memory_use;
 pub mod names;
+pub mod panics;
 pub(crate) mod parcel;
 mod parked;
 mod plain;

@@ -22,7 +22,9 @@ use crate::queue::trials::Trial;
 use crate::shard::Restored;
 use crate::shard::{Life, Shard, ShardConfig, Turn};
 use crate::stats::ShardStats;
+use crate::machine::panics::with_advice;
 use crate::storage::StorageError;
+use crate::storage::recovery::UNFIT_ADVICE;
 use crate::world::World;
 
 /// What a shard's thread needs to start.
@@ -136,17 +138,18 @@ fn restore(
     match source {
         Source::Nothing => ready.send(Ok(Restored::default())).ok()?,
         Source::Data(data) => {
-            let restored = shard.restore(&data.archive, &data.progress);
+            let restored = with_advice(UNFIT_ADVICE, || shard.restore(&data.archive, &data.progress));
             ready.send(restored.map_err(ShardStartError::Data)).ok()?;
             let (begin, shift_ns, waiting) = data.begin.recv().ok()?;
             shard.world().shift_clock(shift_ns);
-            shard.begin_to_serve(begin);
+            with_advice(UNFIT_ADVICE, || shard.begin_to_serve(begin));
             shard.begin_to_watch_clock();
             waiting.into_iter().for_each(|connection| shard.take_on(connection));
         }
         Source::Leader(feed) => {
             ready.send(Ok(Restored::default())).ok()?;
-            let restored = shard.follow_for(&feed.archive, &feed.sections, feed.created_ms);
+            let follow = || shard.follow_for(&feed.archive, &feed.sections, feed.created_ms);
+            let restored = with_advice(UNFIT_ADVICE, follow);
             ready.send(Ok(restored)).ok()?;
             let Lead { begin, shift_ns, place, stores, together } = feed.begin.recv().ok()?;
             shard.world().shift_clock(shift_ns);
@@ -157,7 +160,7 @@ fn restore(
                 shard.unpack(stores.into_iter().map(Parcel::open));
                 gateway.into_iter().for_each(|gateway| shard.open_gateway(gateway));
             }
-            shard.begin_to_serve(begin);
+            with_advice(UNFIT_ADVICE, || shard.begin_to_serve(begin));
             together.wait();
             shard.begin_to_watch_clock();
         }

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::{PlaneConfig, Sections, users_of};
+use crate::machine::panics::{vital, with_advice};
 use crate::machine::parcel::Parcel;
 use crate::machine::{clock, heap};
 use crate::queue::Store;
@@ -12,6 +13,7 @@ use crate::queue::stores::Bundle;
 use crate::queue::trials::Trial;
 use crate::shard::{Restored, Tidying, store_config};
 use crate::storage::archive::Archive;
+use crate::storage::recovery::UNFIT_ADVICE;
 
 /// Bytes of changes that are worth starting a thread.
 const OWN_THREAD_BYTES: usize = 32 << 10;
@@ -72,10 +74,10 @@ impl GroupStores {
                 // Without a further thread, this one does its share.
                 let _ = thread::Builder::new().spawn_scoped(scope, || {
                     Trial::follow_environment();
-                    work();
+                    vital(|| with_advice(UNFIT_ADVICE, work));
                 });
             }
-            work();
+            with_advice(UNFIT_ADVICE, work);
         });
     }
 
@@ -110,7 +112,7 @@ impl GroupStores {
     pub fn discard(mut self) {
         if self.stores().any(|store| store.used_partition().is_some()) {
             // Without a further thread, this one drops them.
-            let _ = thread::Builder::new().name("discard".into()).spawn(|| self.give_up());
+            let _ = thread::Builder::new().name("discard".into()).spawn(|| vital(|| self.give_up()));
         }
     }
 

@@ -4,6 +4,7 @@
 //! With TLS, a request cannot be read without taking the connection from the shards. So a client of
 //! HTTPS waits for a while, and then gets an answer here, whatever it asks for.
 
+use crate::machine::panics::vital;
 use crate::encryption::Certificates;
 use crate::gateway::{Gateway, offers_https};
 use crate::limits::WAITING_CONNECTIONS_MAX;
@@ -53,7 +54,7 @@ impl Waiting {
             };
             let ends = waiting.ends.clone();
             let thread = thread::Builder::new().name("waiting".to_owned());
-            waiting.threads.push(thread.spawn(move || room.run(&ends))?);
+            waiting.threads.push(thread.spawn(move || vital(|| room.run(&ends)))?);
         }
         Ok(waiting)
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringway_protocol::{QueueId, Rejection};
 
-use super::StorageError;
+use super::{StorageError, Unfit};
 use super::extent::{DataFile, Extent};
 use super::folder::file_name;
 use super::format::{
@@ -228,10 +228,10 @@ impl Checkpoint {
     }
 
     /// Calls `apply` with the changes of a partition.
-    pub fn restore(
+    pub fn restore<E: Into<Unfit>>(
         &self,
         partition: u16,
-        mut apply: impl FnMut(&[u8]) -> Result<(), Rejection>,
+        mut apply: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), StorageError> {
         for part in self.parts.iter().filter(|part| part.header.partition == partition) {
             apply(&self.read(*part)?).map_err(|why| self.unfit(*part, why))?;
@@ -301,7 +301,7 @@ impl Checkpoint {
         Ok(Bytes::from(entry).slice(ENTRY_HEADER_BYTES..))
     }
 
-    fn unfit(&self, part: Part, why: Rejection) -> StorageError {
+    fn unfit(&self, part: Part, why: impl Into<Unfit>) -> StorageError {
         StorageError::unfit(&self.files[part.file].0.stored.path, part.offset, why)
     }
 

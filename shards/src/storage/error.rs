@@ -1,5 +1,6 @@
 //! The errors of a data directory.
 
+use crate::machine::panics::Panic;
 use ringway_protocol::Rejection;
 use rustix::process::geteuid;
 use std::io;
@@ -55,6 +56,23 @@ pub enum StorageError {
     },
 }
 
+/// Why stored changes cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum Unfit {
+    /// The store has refused them.
+    #[error("{0}")]
+    Refused(Rejection),
+    /// They have broken an assertion of the store.
+    #[error(transparent)]
+    Panicked(#[from] Panic),
+}
+
+impl From<Rejection> for Unfit {
+    fn from(why: Rejection) -> Self {
+        Self::Refused(why)
+    }
+}
+
 impl StorageError {
     /// Returns true if the disk or a quota has no room.
     pub fn is_full(&self) -> bool {
@@ -94,8 +112,8 @@ impl StorageError {
     }
 
     /// Describes an entry whose checksum is right, but whose changes do not fit.
-    pub fn unfit(path: &Path, offset: u64, why: Rejection) -> Self {
-        let what = format!("a valid entry cannot be applied: {why}");
+    pub fn unfit(path: &Path, offset: u64, why: impl Into<Unfit>) -> Self {
+        let what = format!("a valid entry cannot be applied: {}", why.into());
         Self::Damaged { path: path.to_owned(), offset, what }
     }
 }

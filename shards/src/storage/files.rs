@@ -27,6 +27,7 @@ use super::format::{FILE_HEADER_BYTES, FileHeader, FileKind};
 use super::private;
 use super::upkeep::STEP;
 use crate::limits::SYNC_STEP_BYTES;
+use crate::machine::panics::vital;
 use crate::queue::StoreConfig;
 
 /// Bytes of zeros that are written at once to a new file. The kernel caches them as one unit. Later
@@ -301,7 +302,7 @@ impl FileThreads {
                 }
             }
         };
-        let handle = thread::Builder::new().name(name.to_owned()).spawn(run)?;
+        let handle = thread::Builder::new().name(name.to_owned()).spawn(|| vital(run))?;
         let thread = handle.thread().clone();
         self.threads.push(handle);
         Ok(thread)
@@ -313,7 +314,7 @@ impl Drop for FileThreads {
         self.shared.ends.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
             thread.thread().unpark();
-            // If the thread has panicked, the standard panic hook has reported it.
+            // A panic would have ended the process.
             let _ = thread.join();
         }
         self.archive.update_manifest();

@@ -42,7 +42,7 @@ pub mod timeline;
 pub mod upkeep;
 pub mod writer;
 
-pub use self::error::StorageError;
+pub use self::error::{StorageError, Unfit};
 
 #[doc(hidden)]
 pub use crate::old_paths::storage::*;

@@ -10,9 +10,7 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 
-use ringway_protocol::Rejection;
-
-use super::StorageError;
+use super::{StorageError, Unfit};
 use super::entries::{Entries, read_part};
 use super::format::{
     ALIGNMENT, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, StoredFile, first_entry,
@@ -27,7 +25,7 @@ const REPAIR_CHECKED_BYTES: u64 = 4 << 30;
 const SEARCHED_BYTES: u64 = 1 << 20;
 
 /// Applies the changes of an entry, which begin at an offset of its file.
-pub type Apply<'a> = &'a mut dyn FnMut(EntryHeader, &[u8], u64) -> Result<(), Rejection>;
+pub type Apply<'a> = &'a mut dyn FnMut(EntryHeader, &[u8], u64) -> Result<(), Unfit>;
 
 /// The progress of reading the entries of a partition.
 #[derive(Debug, Default)]

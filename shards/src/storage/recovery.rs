@@ -3,11 +3,17 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::StorageError;
+use super::error::Unfit;
 use super::archive::Archive;
 use super::manifest::ENDS_EARLY;
 use super::reading::Reader;
+use crate::machine::panics;
 use crate::queue::Store;
 use crate::queue::stores::Stores;
+
+/// What to do if a process ends while it applies stored changes, or begins to serve their queues.
+pub(crate) const UNFIT_ADVICE: &str = "the stored queues cannot be restored: `ringway data check \
+    DIR` reports why, and `ringway data repair DIR --to NEW` saves the other queues";
 
 /// How much of the data directory the shards have read.
 #[derive(Debug, Default)]
@@ -59,14 +65,14 @@ pub fn recover(
     for partition in own.iter().copied() {
         checkpoint.restore(partition, |changes| {
             progress.note_read(changes.len() as u64);
-            stores.at(partition.into()).apply(changes)
+            apply(stores.at(partition.into()), changes)
         })?;
     }
     let mut reader = Reader::new(own.iter().map(|it| (*it, checkpoint.last(*it))));
     for log in logs {
         let end = reader.log((&log.stored, &*log.open()?), &mut |header, changes, offset| {
-            stores.at(header.partition.into()).apply(changes)?;
-            archive.add((header.partition, header.index), changes, (&log, offset))
+            apply(stores.at(header.partition.into()), changes)?;
+            Ok(archive.add((header.partition, header.index), changes, (&log, offset))?)
         })?;
         if end < log.synced() {
             return Err(log.damaged(end, ENDS_EARLY));
@@ -77,4 +83,9 @@ pub fn recover(
     stores.iter_mut().for_each(|store| store.count_all());
     own.iter().for_each(|it| archive.note_state((*it).into(), stores.get_at((*it).into())));
     Ok(own.into_iter().map(|partition| (partition, reader.last(partition))).collect())
+}
+
+/// Applies stored changes. Those that a bug has written can break any assertion of the store.
+pub(super) fn apply(store: &mut Store, changes: &[u8]) -> Result<(), Unfit> {
+    Ok(panics::catch(|| store.apply(changes))??)
 }

@@ -16,6 +16,7 @@ mod restored;
 mod room;
 mod sample;
 mod shapes;
+mod unfit;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

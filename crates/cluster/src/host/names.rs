@@ -4,6 +4,7 @@
 //! can hang, and a runtime that ends would wait for its blocking tasks.
 
 use crate::limits::{LOOKUP_PAUSE, LOOKUP_WAIT, NAMES_MAX};
+use ringway_shards::machine::panics::vital;
 use std::collections::BTreeMap;
 use std::io::{self, Error};
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -53,7 +54,7 @@ impl Names {
         });
         if begins {
             let (names, own, name) = (self.clone(), entry.clone(), address.to_owned());
-            let run = move || names.note(&name, &own, look_up(&name));
+            let run = move || vital(|| names.note(&name, &own, look_up(&name)));
             if let Err(error) = std::thread::Builder::new().name("lookup".into()).spawn(run) {
                 self.note(address, &entry, Err(error));
             }

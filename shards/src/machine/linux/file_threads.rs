@@ -14,6 +14,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::fdatasync;
 use rustix::io::{pread, pwrite, retry_on_intr};
 
+use crate::machine::panics::vital;
 use crate::limits::LARGE_LOADS_MAX;
 use crate::machine::interface::{Purpose, Token};
 use crate::machine::sizing::THREADS_REMEDY;
@@ -111,7 +112,7 @@ impl FileThreads {
         if self.threads.len() < self.under_way.min(self.threads_max) {
             let shared = self.shared.clone();
             let thread = thread::Builder::new().name(self.name.to_owned()).stack_size(STACK_BYTES);
-            match thread.spawn(move || shared.work()) {
+            match thread.spawn(move || vital(|| shared.work())) {
                 Ok(thread) => self.threads.push(thread),
                 Err(error) => WARNING.call_once(|| {
                     log::warn!(
@@ -146,7 +147,7 @@ impl Drop for FileThreads {
     fn drop(&mut self) {
         self.threads.iter().for_each(|_| self.jobs.send(None).expect("`shared` has the other end"));
         for thread in self.threads.drain(..) {
-            // If the thread has panicked, the standard panic hook has reported it.
+            // A panic would have ended the process.
             let _ = thread.join();
         }
     }
