@@ -10,7 +10,8 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand, ValueEnum};
 use ringway_cluster::backup::{self, check_groups, groups_in, split_of};
 use ringway_cluster::checkpoint::roster_in;
-use ringway_shards::machine::probe;
+use ringway_shards::limits::COMMAND_HEAP_BYTES;
+use ringway_shards::machine::{heap, probe, spilling};
 use ringway_shards::queue::Loss;
 use ringway_shards::storage::StorageError;
 use ringway_shards::storage::format::{ALL, FileKind};
@@ -126,6 +127,7 @@ enum Trusted {
 pub fn run(arguments: &DataArguments) -> Outcome {
     // All files are open at the same time. If the limit cannot be raised, it may still suffice.
     let _ = probe::raise_descriptor_limit();
+    limit_memory(&arguments.verb);
     let json = arguments.json;
     let outcome = match &arguments.verb {
         Verb::Ls { directory } => list(directory, json),
@@ -142,6 +144,27 @@ pub fn run(arguments: &DataArguments) -> Outcome {
         }
         Err(failure)
     })
+}
+
+/// Chooses the disk for the state that exceeds the memory of a command: that of its result, and
+/// the disk of a running server only as the last resort.
+fn limit_memory(verb: &Verb) {
+    let (written, read) = match verb {
+        Verb::Ls { directory } | Verb::Check { directory } => (None, directory),
+        Verb::Merge { directory, .. } | Verb::Repartition { directory, .. } => {
+            (Some(directory), directory)
+        }
+        Verb::Backup { directory, target, .. } | Verb::Repair { directory, to: target, .. } => {
+            (Some(target), directory)
+        }
+    };
+    // A target may not exist yet when the first file is read.
+    let written = written.and_then(|path| std::path::absolute(path).ok());
+    let temporary = std::env::temp_dir();
+    let folders = written.iter().flat_map(|path| path.ancestors().take(2));
+    let folders = Vec::from_iter(folders.chain([&temporary, Path::new("/var/tmp"), read]));
+    heap::limit_free_memory();
+    spilling::spill_beyond(COMMAND_HEAP_BYTES, &folders);
 }
 
 /// The outcome of a command that has printed its document, or why there is no document.

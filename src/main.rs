@@ -36,6 +36,10 @@ mod variables;
 use ringway_command::{
     connect, failure, logging, output, patience, signals, terminal, text, values,
 };
+use ringway_shards::machine::spilling::Spilling;
+
+#[global_allocator]
+static ALLOCATOR: Spilling = Spilling;
 
 fn main() -> std::process::ExitCode {
     ringway_shards::machine::names::use_no_plugins();

@@ -88,6 +88,10 @@ pub const ABSTRACT_BYTES_MAX: usize = 64 << 20;
 pub const SLICES_DIVISOR: u64 = 32;
 /// The least and the most bytes of that for one thread. Its buffers alone take the former.
 pub const SLICE_BYTES: [u64; 2] = [512 << 10, 32 << 20];
+/// Bytes that a command on a data directory allocates in private memory. The rest is in a file.
+pub const COMMAND_HEAP_BYTES: usize = 16 << 20;
+/// Bytes of the slices in which a backup counts its messages. They leave room for its buffers.
+pub const COUNTING_SLICE_BYTES: u64 = COMMAND_HEAP_BYTES as u64 / 4;
 /// Bytes of the memory budget for each shard from which on it reads and writes with huge pages.
 pub const HUGE_PAGES_FROM_BYTES: u64 = 128 << 20;
 /// Bytes of the payloads in one extent. Each extent needs about 130 bytes of memory.

@@ -23,7 +23,7 @@ use ringway_shards::storage::format::{
     EntryHeader, FileKind, begin_entry, end_entry, seal_entries,
 };
 use ringway_shards::storage::groups::{self, Replicas, path_of, replica_in};
-use ringway_shards::storage::inspect::{Found, Report, Snapshot, create_empty};
+use ringway_shards::storage::inspect::{Found, Report, Restoring, Snapshot, create_empty};
 use ringway_shards::storage::private;
 use ringway_shards::storage::replicated::{DISCARD, VOTE};
 use std::collections::{BTreeMap, VecDeque};
@@ -103,7 +103,8 @@ pub fn back_up(
         files.copy_beside(&copy, &mut copies)?;
         end_log(&copy, end)?;
         replicas.extend(replica_in(target, group).map(|id| (group, id)));
-        add_report(&mut whole, (split, group), Snapshot::open(&copy).map(|it| it.check()));
+        let of_group = Snapshot::open(&copy).map(|it| it.check_by(Restoring::InSlices));
+        add_report(&mut whole, (split, group), of_group);
     }
     groups::list(&own, &replicas)?;
     if !cut.late.is_empty() {

@@ -59,7 +59,7 @@ pub use self::operations::receives::hash_of_attempt;
 pub use self::operations::take::{Taken, TakenRun};
 pub use self::replay::payloads::{BytesOf, Ended, Payload, Payloads, fill_in};
 pub use self::replay::repartition::Repartition;
-pub use self::replay::salvage::{Loss, Salvage};
+pub use self::replay::salvage::{Loss, Omissions, Salvage};
 pub use self::replay::slices::Replay;
 pub use self::state::caller::{Caller, Post};
 pub use self::state::control::schedules::OWNER_REFUSED;

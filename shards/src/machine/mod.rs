@@ -28,6 +28,7 @@ pub mod probe;
 pub mod ring;
 pub mod sizing;
 mod slices;
+pub mod spilling;
 
 pub use ringway_memory::{self as memory, pages};
 pub use ringway_queue::wheel;

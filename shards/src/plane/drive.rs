@@ -16,13 +16,13 @@ use crate::machine::doorbell::Doorbell;
 use crate::machine::executor::{ParkEvent, has_glommio, has_tasks_beside};
 use crate::machine::linux::{LinuxConfig, LinuxWorld, StartError};
 use crate::machine::listeners::Listener;
+use crate::machine::panics::with_advice;
 use crate::machine::parcel::Parcel;
 use crate::path::handoff::Handoffs;
 use crate::queue::trials::Trial;
 use crate::shard::Restored;
 use crate::shard::{Life, Shard, ShardConfig, Turn};
 use crate::stats::ShardStats;
-use crate::machine::panics::with_advice;
 use crate::storage::StorageError;
 use crate::storage::recovery::UNFIT_ADVICE;
 use crate::world::World;
@@ -138,7 +138,8 @@ fn restore(
     match source {
         Source::Nothing => ready.send(Ok(Restored::default())).ok()?,
         Source::Data(data) => {
-            let restored = with_advice(UNFIT_ADVICE, || shard.restore(&data.archive, &data.progress));
+            let restored =
+                with_advice(UNFIT_ADVICE, || shard.restore(&data.archive, &data.progress));
             ready.send(restored.map_err(ShardStartError::Data)).ok()?;
             let (begin, shift_ns, waiting) = data.begin.recv().ok()?;
             shard.world().shift_clock(shift_ns);

@@ -112,7 +112,8 @@ impl GroupStores {
     pub fn discard(mut self) {
         if self.stores().any(|store| store.used_partition().is_some()) {
             // Without a further thread, this one drops them.
-            let _ = thread::Builder::new().name("discard".into()).spawn(|| vital(|| self.give_up()));
+            let _ =
+                thread::Builder::new().name("discard".into()).spawn(|| vital(|| self.give_up()));
         }
     }
 

@@ -4,11 +4,11 @@
 //! With TLS, a request cannot be read without taking the connection from the shards. So a client of
 //! HTTPS waits for a while, and then gets an answer here, whatever it asks for.
 
-use crate::machine::panics::vital;
 use crate::encryption::Certificates;
 use crate::gateway::{Gateway, offers_https};
 use crate::limits::WAITING_CONNECTIONS_MAX;
 use crate::machine::listeners::Listener;
+use crate::machine::panics::vital;
 use crate::storage::recovery::Progress;
 use rustls::{ServerConfig, ServerConnection};
 use socket2::Socket;

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringway_protocol::{QueueId, Rejection};
 
-use super::{StorageError, Unfit};
 use super::extent::{DataFile, Extent};
 use super::folder::file_name;
 use super::format::{
@@ -22,6 +21,7 @@ use super::format::{
 };
 use super::places::Places;
 use super::replicated::CLUSTER;
+use super::{StorageError, Unfit};
 use crate::queue::cache::{Key, StoredRun};
 use crate::queue::{Payloads, fill_in, varint};
 

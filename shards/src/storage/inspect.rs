@@ -13,6 +13,8 @@
 //! entries that are not newer than the newest one of the round before. Each entry that the kept
 //! entries rely on is older still, and was written before the last round began.
 
+mod restoring;
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::{File, hard_link};
@@ -21,8 +23,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringway_protocol::{Level, QueueOptions, Rejection};
-
+pub use self::restoring::Restoring;
 use super::StorageError;
 use super::checkpoint::Checkpoint;
 use super::entries::{Entries, read_part};
@@ -31,18 +32,15 @@ use super::folder::{
     BACKUP_MARK, CHECKPOINT_COPY, Folder, SETTINGS, SUFFIX, StoredFile, create, names, read_header,
     sync_folder,
 };
-use super::format::{
-    ALL, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PARTITIONS_MAX,
-};
+use super::format::{ALL, EntryHeader, FILE_HEADER_BYTES, FileHeader, FileKind, PARTITIONS_MAX};
 use super::manifest::{ENDS_EARLY, MANIFEST, Manifest};
 use super::parity::Parity;
 use super::places::Places;
 use super::private;
 use super::reading::has_lost_entry;
-use super::replicated::{CHANGES, CLUSTER, DISCARD, VOTE, sections};
+use super::replicated::{CLUSTER, DISCARD, VOTE};
 use crate::limits::PARITY_BYTES;
 use crate::queue::cache::Key;
-use crate::queue::{Store, StoreConfig};
 
 /// The number of rounds after which a snapshot is taken even if a server still appends to its logs.
 /// The second round finds only recent entries, whose times can be compared although they have few
@@ -88,8 +86,9 @@ pub struct Report {
     pub warnings: Vec<Damage>,
     /// The recoverable entries of each partition.
     pub partitions: Vec<Recoverable>,
-    /// How many of the damages are in old payloads, which do not keep a server from starting.
-    damaged_payloads: usize,
+    /// How many of the damages a backup copies as they are: old payloads, and valid entries that
+    /// cannot be applied.
+    copyable: usize,
 }
 
 /// The recoverable entries of a partition.
@@ -211,9 +210,13 @@ impl Snapshot {
         self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.last(partition))
     }
 
-    /// Verifies every byte that is needed, and applies all changes to scratch stores, one partition
-    /// after the other.
+    /// Verifies every byte that is needed, and that a server can start with the changes.
     pub fn check(&self) -> Report {
+        self.check_by(Restoring::AsAtStart)
+    }
+
+    /// Verifies every byte that is needed, and applies all changes to scratch stores.
+    pub fn check_by(&self, restoring: Restoring) -> Report {
         let mut report = Report { damages: self.unreadable.clone(), ..Report::default() };
         let damaged = self.check_ends(&mut report);
         report.add(self.check_files());
@@ -223,25 +226,23 @@ impl Snapshot {
         let before = report.damages.len();
         let places = self.checkpoint.iter().flat_map(|it| &it.places);
         let lost: Vec<_> = places.map(|it| verify(it, &mut report)).collect();
-        report.damaged_payloads = report.damages.len() - before;
+        report.copyable = report.damages.len() - before;
         if report.damages.is_empty() {
             report.warnings = self.check_redundancy();
         }
         if self.is_of_cluster() {
-            return self.check_replica(report);
+            self.restore_replica(restoring, &mut report);
+            return report;
         }
         for partition in 0..self.settings.shards {
-            let (mut store, mut entries) = (self.new_store(partition), 0);
-            let outcome = self.replay(partition, &mut store, &mut entries);
+            let mut found = self.restore(partition, restoring, &mut report);
             let lost = lost.get(usize::from(partition)).copied().flatten();
-            let is_whole = outcome.is_ok()
-                && self.unreadable.is_empty()
+            found.is_whole &= self.unreadable.is_empty()
                 && is_complete
                 && lost.is_none()
                 && !damaged.iter().any(|log| log.stored.header.has_entries_of(partition));
-            report.add(outcome);
-            let messages = store.messages().saturating_sub(lost.unwrap_or(0));
-            report.partitions.push(Recoverable { entries, messages, is_whole });
+            found.messages = found.messages.saturating_sub(lost.unwrap_or(0));
+            report.partitions.push(found);
         }
         report
     }
@@ -304,14 +305,6 @@ impl Snapshot {
         Ok(true)
     }
 
-    fn new_store(&self, partition: u16) -> Store {
-        let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
-        let config = StoreConfig::for_checkpoints(defaults, self.settings.number);
-        let mut store = Store::new(StoreConfig { partition: partition as u8, ..config });
-        store.keep_outlines();
-        store
-    }
-
     /// Checks the bytes after the valid entries of each log file. Returns the damaged files.
     fn check_ends(&self, report: &mut Report) -> Vec<&OpenFile> {
         // The last entry of each partition so far.
@@ -333,38 +326,9 @@ impl Snapshot {
         damaged
     }
 
-    /// Applies the entries of a partition up to the first damage. Counts them in `last`.
-    fn replay(&self, partition: u16, store: &mut Store, last: &mut u64) -> Result<(), Damage> {
-        let checkpoint = self.checkpoint.as_ref().map_err(Damage::clone)?;
-        checkpoint.restore(partition, |changes| store.apply(changes))?;
-        *last = checkpoint.last(partition);
-        let mut before = None::<&OpenFile>;
-        for log in self.logs().filter(|log| log.stored.header.has_entries_of(partition)) {
-            for (offset, header) in log.places.iter().filter(|(_, it)| it.partition == partition) {
-                if header.index <= *last {
-                    continue;
-                }
-                if header.index > *last + 1 {
-                    // The missing entries were in an earlier file, whose remainder is not valid.
-                    let (file, offset) = before.map_or((log, *offset), |it| (it, it.end));
-                    let (first, end) = (*last + 1, header.index - 1);
-                    let what =
-                        format!("entries {first} to {end} of partition {partition} are missing");
-                    return Err(file.damage(offset, what));
-                }
-                let changes = log.read(offset + ENTRY_HEADER_BYTES as u64, header.length.into());
-                let changes = changes.map_err(|error| log.damage(*offset, error))?;
-                store.apply(&changes).map_err(|why| log.unfit(*offset, why))?;
-                *last = header.index;
-            }
-            before = Some(log);
-        }
-        Ok(())
-    }
-
     /// Copies the files to a directory that does not exist or is empty, and checks the copy. A
-    /// server can use it afterwards. Returns the result of the check, whose only damages are old
-    /// payloads that are damaged in the original too.
+    /// server can use it afterwards. Returns the result of the check, whose only damages are those
+    /// of the original: old payloads, and valid entries that cannot be applied.
     ///
     /// The settings are written last. Without them no server uses a directory, so an unfinished
     /// copy is not mistaken for a whole one.
@@ -416,9 +380,9 @@ impl Snapshot {
         let manifest = Manifest::from_iter(named.map(|file| (file.stored.header.name(), file.end)));
         manifest.write(target, &self.settings).map_err(StorageError::at(target))?;
         sync_folder(target)?;
-        let mut report = Self::with_settings(target, self.settings)?.check();
-        let count = report.damages.len();
-        if count > report.damaged_payloads || count > 0 && count != self.check().damaged_payloads {
+        let mut report = Self::with_settings(target, self.settings)?.check_by(Restoring::InSlices);
+        let (count, of_original) = (report.damages.len(), || self.check_by(Restoring::InSlices));
+        if count > report.copyable || count > 0 && count != of_original().copyable {
             report = report.into_result()?;
         }
         create(target, BACKUP_MARK, &[])?;
@@ -470,27 +434,6 @@ impl Snapshot {
             }
         }
         Ok(())
-    }
-
-    /// Applies all entries to scratch stores, including those that are not known to be committed.
-    fn check_replica(&self, mut report: Report) -> Report {
-        let mut replica = Replica::default();
-        report.add(self.find(&mut replica));
-        let checkpoint = self.checkpoint.as_ref().ok().filter(|it| it.is_of_cluster());
-        // The directory of a host that has joined a cluster may have had another number.
-        let count = checkpoint.map_or(self.settings.shards, |it| it.places.len() as u16);
-        let mut stores: Vec<_> = (0..count).map(|it| (self.new_store(it), 0)).collect();
-        report.add(replica.replay(checkpoint, |partition, changes| {
-            let unknown = Rejection::malformed("the entry names an unknown partition");
-            let (store, entries) = stores.get_mut(usize::from(partition)).ok_or(unknown)?;
-            *entries += 1;
-            store.apply(changes)
-        }));
-        let is_whole = report.damages.is_empty();
-        for (store, entries) in stores {
-            report.partitions.push(Recoverable { entries, messages: store.messages(), is_whole });
-        }
-        report
     }
 }
 
@@ -619,12 +562,10 @@ impl OpenFile {
     /// Reads the complete turns that were appended to a log file since the last call. Returns when
     /// the last of them was made.
     fn read_on(&mut self) -> Option<u32> {
-        let mut places = Vec::new();
-        let visit = |offset, header| places.push((offset, header));
-        self.end = self.entries_from(self.end).complete_turns(visit);
         self.known = self.places.len();
-        self.places.extend_from_slice(&places);
-        places.last().map(|(_, header)| header.made_us)
+        let mut entries = Entries::new(&self.file, self.stored.header.seed(), self.end);
+        self.end = entries.complete_turns(|offset, header| self.places.push((offset, header)));
+        self.places[self.known..].last().map(|(_, header)| header.made_us)
     }
 
     /// Forgets the newest entries that the last call of `read_on` has found, as long as `is_late`
@@ -651,13 +592,6 @@ impl OpenFile {
         self.entries_from(self.end).complete_turns(|_, _| {}) > self.end
     }
 
-    /// Reads `bytes` bytes, or fewer if the file ends before.
-    fn read(&self, at: u64, bytes: u64) -> io::Result<Vec<u8>> {
-        let mut read = Vec::new();
-        read_part(&self.file, (at, bytes), &mut read)?;
-        Ok(read)
-    }
-
     /// Copies the valid entries to a new file.
     fn copy_to(&self, path: &Path) -> io::Result<()> {
         let (mut file, mut copy) = (&*self.file, private::options().create_new(true).open(path)?);
@@ -668,10 +602,6 @@ impl OpenFile {
 
     fn damage(&self, offset: u64, what: impl Display) -> Damage {
         Damage { path: self.stored.path.clone(), offset, what: what.to_string() }
-    }
-
-    fn unfit(&self, offset: u64, why: Rejection) -> Damage {
-        self.damage(offset, format!("a valid entry cannot be applied: {why}"))
     }
 
     fn entries_from(&self, at: u64) -> Entries<'_> {
@@ -703,30 +633,6 @@ pub struct Replica<'a> {
     pub entries: Vec<Found<'a>>,
     /// The entry that ends the last write. It has the term, the vote and the commit index.
     pub vote: Option<Found<'a>>,
-}
-
-impl Replica<'_> {
-    fn replay(
-        &self,
-        checkpoint: Option<&Checkpoint>,
-        mut apply: impl FnMut(u16, &[u8]) -> Result<(), Rejection>,
-    ) -> Result<(), Damage> {
-        if let Some(checkpoint) = checkpoint {
-            for partition in 0..checkpoint.places.len() as u16 {
-                checkpoint.restore(partition, |changes| apply(partition, changes))?;
-            }
-        }
-        let of_queues = self.entries.iter().filter(|found| found.header.partition == CHANGES);
-        for Found { file, offset, header } in of_queues.copied() {
-            let entry = file.read(offset + ENTRY_HEADER_BYTES as u64, header.length.into());
-            let entry = entry.map_err(|error| file.damage(offset, error))?;
-            let incomplete = || file.damage(offset, "a section is not complete");
-            for (partition, range) in sections(&entry).ok_or_else(incomplete)? {
-                apply(partition, &entry[range]).map_err(|why| file.unfit(offset, why))?;
-            }
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -10,12 +10,12 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 
-use super::{StorageError, Unfit};
 use super::entries::{Entries, read_part};
 use super::format::{
     ALIGNMENT, ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, StoredFile, first_entry,
 };
 use super::manifest::ENDS_EARLY;
+use super::{StorageError, Unfit};
 
 /// The search for lost entries checksums at most this multiple of its bytes in vain.
 const CHECKED_TIMES_MAX: u64 = 4;

@@ -2,14 +2,16 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ringway_protocol::{Level, QueueOptions};
+
 use super::StorageError;
-use super::error::Unfit;
 use super::archive::Archive;
+use super::error::Unfit;
 use super::manifest::ENDS_EARLY;
 use super::reading::Reader;
 use crate::machine::panics;
-use crate::queue::Store;
 use crate::queue::stores::Stores;
+use crate::queue::{Store, StoreConfig};
 
 /// What to do if a process ends while it applies stored changes, or begins to serve their queues.
 pub(crate) const UNFIT_ADVICE: &str = "the stored queues cannot be restored: `ringway data check \
@@ -88,4 +90,18 @@ pub fn recover(
 /// Applies stored changes. Those that a bug has written can break any assertion of the store.
 pub(super) fn apply(store: &mut Store, changes: &[u8]) -> Result<(), Unfit> {
     Ok(panics::catch(|| store.apply(changes))??)
+}
+
+/// Returns the configuration of a store that restores a partition outside of a shard.
+pub(super) fn scratch_config(partition: u16, seed: u64) -> StoreConfig {
+    let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
+    StoreConfig { partition: partition as u8, ..StoreConfig::for_checkpoints(defaults, seed) }
+}
+
+/// Lets such a store take over, which builds the indexes that no change records.
+pub(super) fn try_to_lead(mut store: Store) -> Result<(), Unfit> {
+    Ok(panics::catch(move || {
+        store.count_all();
+        store.lead();
+    })?)
 }

@@ -2,11 +2,12 @@
 //!
 //! First the damaged bytes are restored where that is possible, in a mirror of the directory.
 //!
-//! Each partition is [salvaged](Salvage) from the intact parts of the checkpoint and the intact
+//! Each partition is [salvaged](attempts) from the intact parts of the checkpoint and the intact
 //! entries after it. A damaged checkpoint is replaced by its copy. Without one, the places in the
 //! checkpoint still lead to the messages. All log files are then tried as well, and the result with
 //! more messages is used. The new directory has one checkpoint, and copies of the payloads.
 
+mod attempts;
 mod correction;
 mod mirror;
 mod raft_log;
@@ -16,27 +17,26 @@ mod syndrome;
 
 use std::fs;
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringway_protocol::{Level, QueueOptions, Rejection};
+use ringway_protocol::Rejection;
 
+use self::attempts::{Salvaged, Subject};
 use self::correction::Correction;
-use self::remains::{Entry, Remains};
+use self::remains::Remains;
 pub use self::syndrome::Trust;
 use super::StorageError;
 use super::archive::Archive;
-use super::checkpoint::{offset_in, read_run};
+use super::checkpoint::read_run;
 use super::files::FileSizes;
 use super::folder::{BACKUP_MARK, Folder, SETTINGS, names, random, sync_folder};
 use super::format::ALL;
 use super::inspect::{Damage, create_empty};
-use super::places::Places;
+use super::recovery::scratch_config;
 use super::writer::CheckpointWriter;
-use crate::queue::cache::StoredRun;
 use crate::queue::partitions::Partitions;
-use crate::queue::{Loss, Salvage, Store, StoreConfig, fill_in};
+use crate::queue::{Loss, fill_in};
 
 /// The folder within the new directory that has its files until they are complete. No server uses a
 /// directory with it.
@@ -64,15 +64,6 @@ pub struct Repaired {
     pub queues: u64,
     /// See `queues`.
     pub messages: u64,
-}
-
-/// A partition as far as it is intact.
-struct Salvaged {
-    store: Store,
-    places: Places,
-    losses: Vec<Loss>,
-    damages: Vec<Damage>,
-    has_lost_changes: bool,
 }
 
 /// A repair that has corrected what it can. Dropping it deletes the corrected files.
@@ -249,119 +240,48 @@ fn salvage(
     remains: &mut Remains,
     partition: u16,
 ) -> Result<Salvaged, StorageError> {
-    let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
-    let config = StoreConfig::for_checkpoints(defaults, folder.seed());
-    let config = StoreConfig { partition: partition as u8, ..config };
-    let begin = || Salvage::new(config, Partitions::new(folder.partitions(), 1));
-    let parts = remains.parts(partition);
+    let config = scratch_config(partition, folder.seed());
+    let partitions = Partitions::new(folder.partitions(), 1);
+    let subject = Subject { config, partitions, folder: folder.path() };
+    let (parts, is_whole) = (remains.parts(partition), remains.is_checkpoint_whole);
     let mut usual = None;
     if let Some(included) = remains.included(partition) {
-        let (mut salvage, mut places) = (begin(), remains.take_places(partition));
-        if !remains.is_checkpoint_whole {
-            salvage.note_loss(&[]);
-        }
-        for part in &parts {
-            apply(part, &mut salvage, &mut places)?;
-        }
-        if let Some(part) = parts.iter().find(|part| !part.is_valid) {
-            hold_unnamed(&mut salvage, &places, part.file.stored.header.created_ms);
-        }
-        let mut salvaged = replay(salvage, places, included, &remains.entries(partition, false)?)?;
-        let has_queues = remains
-            .queues(partition)
-            .iter()
-            .all(|id| salvaged.store.name(*id).is_ok() || remains.is_checkpoint_whole);
+        let (places, entries) =
+            (remains.take_places(partition), remains.entries(partition, false)?);
+        let mut salvaged = subject.salvage(&|attempt| {
+            attempt.places = places.clone();
+            if !is_whole {
+                attempt.salvage.note_loss(&[]);
+            }
+            parts.iter().try_for_each(|part| attempt.apply(part))?;
+            if let Some(part) = parts.iter().find(|part| !part.is_valid) {
+                attempt.hold_unnamed(part.file.stored.header.created_ms);
+            }
+            attempt.replay(included, &entries)
+        })?;
+        let has_queues =
+            is_whole || remains.queues(partition).iter().all(|id| salvaged.store.name(*id).is_ok());
         salvaged.has_lost_changes |= !has_queues || parts.iter().any(|part| !part.is_valid);
-        if remains.is_checkpoint_whole || !salvaged.has_lost_changes && salvaged.losses.is_empty() {
+        if is_whole || !salvaged.has_lost_changes && salvaged.losses.is_empty() {
             return Ok(salvaged);
         }
         usual = Some(salvaged);
     }
-    let mut salvage = begin();
-    if usual.is_none() {
-        salvage.note_loss(&[]);
-    }
-    for part in &parts {
-        match part.is_valid {
-            true => salvage.apply_definitions(&part.read()?),
-            false => salvage.note_loss(&part.read()?),
+    let entries = remains.entries(partition, true)?;
+    let mut of_logs = subject.salvage(&|attempt| {
+        if usual.is_none() {
+            attempt.salvage.note_loss(&[]);
         }
-    }
-    let mut of_logs = replay(salvage, Places::default(), 0, &remains.entries(partition, true)?)?;
-    of_logs.has_lost_changes |= !parts.is_empty();
-    Ok(usual.filter(|it| it.store.messages() >= of_logs.store.messages()).unwrap_or(of_logs))
-}
-
-/// Restores the messages that have a place, although the checkpoint's changes for them are damaged.
-fn hold_unnamed(salvage: &mut Salvage, places: &Places, wall_ms: u64) {
-    let mut bytes = Vec::new();
-    for (key, extent) in places.after(None) {
-        for block in extent.blocks() {
-            let run = StoredRun { key, first: block.first, count: block.count };
-            if salvage.lacks(run) && block.unreadable_blocks(&mut bytes).is_empty() {
-                salvage.hold(run, &bytes, wall_ms);
+        for part in &parts {
+            match part.is_valid {
+                true => attempt.salvage.apply_definitions(&part.read()?),
+                false => attempt.salvage.note_loss(&part.read()?),
             }
         }
-    }
-}
-
-fn apply(entry: &Entry, salvage: &mut Salvage, places: &mut Places) -> Result<(), StorageError> {
-    let changes = entry.read()?;
-    if !entry.is_valid {
-        salvage.note_loss(&changes);
-        return Ok(());
-    }
-    salvage.apply(&changes, |payload| {
-        places.add(payload, (&entry.file, entry.start() + offset_in(&changes, payload.bytes)));
-    });
-    Ok(())
-}
-
-/// Applies the entries after the index `last`, and verifies the payloads that are needed then.
-fn replay(
-    mut salvage: Salvage,
-    mut places: Places,
-    mut last: u64,
-    entries: &[Entry],
-) -> Result<Salvaged, StorageError> {
-    let mut has_lost_changes = false;
-    for entry in entries {
-        if entry.header.index <= last {
-            continue;
-        }
-        if entry.is_valid
-            && entry.header.index > std::mem::replace(&mut last, entry.header.index) + 1
-        {
-            has_lost_changes = true;
-            salvage.note_loss(&[]);
-        }
-        has_lost_changes |= !entry.is_valid;
-        apply(entry, &mut salvage, &mut places)?;
-    }
-    let mut damages = Vec::new();
-    let (store, losses) = salvage.finish(&mut |run| check(&places, run, &mut damages));
-    Ok(Salvaged { store, places, losses, damages, has_lost_changes })
-}
-
-/// Returns the positions of a run that cannot be read, and adds the places to `damages`.
-fn check(places: &Places, run: StoredRun, damages: &mut Vec<Damage>) -> Vec<Range<u64>> {
-    let (mut lost, mut bytes) = (Vec::new(), Vec::new());
-    let (mut at, end) = (run.first, run.first + u64::from(run.count));
-    while at < end {
-        let Some(extent) = places.find(run.key, at) else {
-            let next = places.after(Some((run.key, at))).next().filter(|it| it.0 == run.key);
-            let until = next.map_or(end, |(_, next)| next.first.min(end));
-            lost.push(std::mem::replace(&mut at, until)..until);
-            continue;
-        };
-        let part = extent.part(at..end);
-        for (block, error) in part.unreadable_blocks(&mut bytes) {
-            lost.push(block.first.max(at)..block.end().min(end));
-            damages.push(error.into());
-        }
-        at = part.end();
-    }
-    lost
+        attempt.replay(0, &entries)
+    })?;
+    of_logs.has_lost_changes |= !parts.is_empty();
+    Ok(usual.filter(|it| it.store.messages() >= of_logs.store.messages()).unwrap_or(of_logs))
 }
 
 fn write(

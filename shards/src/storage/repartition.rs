@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringway_protocol::{Level, QueueOptions, Rejection};
+use ringway_protocol::Rejection;
 
 use super::StorageError;
 use super::archive::Archive;
@@ -16,12 +16,12 @@ use super::checkpointing::Checkpointing;
 use super::files::FileSizes;
 use super::folder::Folder;
 use super::format::{ALL, FileKind};
-use super::recovery::{Progress, recover};
+use super::recovery::{Progress, recover, scratch_config};
 use super::replicated::CLUSTER;
 use super::writer::CheckpointWriter;
+use crate::queue::Repartition;
 use crate::queue::partitions::Partitions;
 use crate::queue::stores::Stores;
-use crate::queue::{Repartition, StoreConfig};
 
 /// Bytes of changes that are converted at once.
 const PART_BYTES: usize = 1 << 20;
@@ -57,8 +57,7 @@ pub fn repartition(path: &Path, partitions: usize) -> Result<usize, StorageError
 
 fn write_converted(archive: &Arc<Archive>, partitions: usize) -> Result<(), StorageError> {
     let folder = archive.folder();
-    let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
-    let config = StoreConfig::for_checkpoints(defaults, folder.seed());
+    let config = scratch_config(0, folder.seed());
     let mut stores = Stores::new(Partitions::new(folder.partitions(), 1), 0, config);
     recover(archive, 0, (&mut stores, &Progress::default()))?;
     drop(stores);

@@ -8,9 +8,8 @@ use super::files::FileSizes;
 use crate::limits::{
     FREE_BYTES_MIN, LOG_BEHIND_BYTES_MAX, LOG_START_BYTES, SHARD_DISK_BYTES, SHARD_DISK_BYTES_MIN,
 };
+use crate::machine::spilling::MEMORY_TYPES;
 
-/// The types of tmpfs and of ramfs in `statfs(2)`.
-const MEMORY_TYPES: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 /// The type of ext2, ext3 and ext4 in `statfs(2)`.
 const EXT_TYPE: u32 = 0xef53;
 /// A directory has room for half as many whole log files at least.

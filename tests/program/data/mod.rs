@@ -8,6 +8,7 @@ pub mod history;
 mod killed;
 mod large;
 mod levels;
+mod memory;
 mod order;
 mod partitions;
 mod private;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ringway_protocol::bytes::Reader;
-use ringway_protocol::{QueueId, QueueName, QueueOptions, Records};
+use ringway_protocol::{QueueId, QueueName, QueueOptions, Records, Rejection};
 
 use self::messages::Leased;
 use super::payloads::{Payload, Payloads};
@@ -35,7 +35,7 @@ pub enum Loss {
     },
     /// The declaration of a queue. It has this name now, and the default options.
     Declaration(String),
-    /// A queue with this name, which no intact change has put a message into.
+    /// A queue with this name, which was left out or has no intact change with a message.
     Queue(String),
     /// A group, with its position.
     Group {
@@ -67,6 +67,15 @@ pub enum Loss {
     },
 }
 
+/// What a salvage leaves out, because an earlier one has failed at it.
+#[derive(Clone, Default, Debug)]
+pub struct Omissions {
+    /// Changes, numbered in the order in which [`Salvage::apply`] gets them.
+    pub changes: BTreeSet<u64>,
+    /// Whole queues.
+    pub queues: BTreeSet<QueueId>,
+}
+
 /// A partition that is being restored.
 #[derive(Debug)]
 pub struct Salvage {
@@ -88,6 +97,10 @@ pub struct Salvage {
     groups: BTreeSet<(u32, String)>,
     schedules: BTreeSet<(u32, String)>,
     losses: Vec<Loss>,
+    omissions: Omissions,
+    /// The number of changes so far.
+    count: u64,
+    unfinished: Option<(u64, Option<QueueId>)>,
 }
 
 impl Salvage {
@@ -110,7 +123,25 @@ impl Salvage {
             groups: BTreeSet::new(),
             schedules: BTreeSet::new(),
             losses: Vec::new(),
+            omissions: Omissions::default(),
+            count: 0,
+            unfinished: None,
         }
+    }
+
+    /// Makes it leave out some changes and queues.
+    pub fn without(self, omissions: Omissions) -> Self {
+        Self { omissions, ..self }
+    }
+
+    /// Returns the number and the queue of the change at which [`Salvage::apply`] has panicked.
+    pub fn unfinished(&self) -> Option<(u64, Option<QueueId>)> {
+        self.unfinished
+    }
+
+    /// Returns the queues so far.
+    pub fn queue_ids(&self) -> Vec<QueueId> {
+        self.store.queue_ids()
     }
 
     /// Returns true if bytes consist of whole changes with whole records.
@@ -126,23 +157,57 @@ impl Salvage {
         })
     }
 
-    /// Applies the next intact changes. Calls `place` for their payloads.
-    pub fn apply<'a>(&mut self, changes: &'a [u8], mut place: impl FnMut(Payload<'a>)) {
-        let mut reader = Reader::new(changes);
-        while !reader.is_empty() {
-            let Ok(change) = Change::decode(&mut reader) else { return self.note_loss(&[]) };
-            let applied = match self.is_exact {
-                true => self.store.apply_one(change).ok().map(|()| change),
-                false => self.adapt(change, reader.peek()),
+    /// Applies the next intact changes. Calls `place` for their payloads. Returns the reason if one
+    /// of them cannot be read, or does not fit although no earlier change is lost.
+    pub fn apply<'a>(
+        &mut self,
+        changes: &'a [u8],
+        mut place: impl FnMut(Payload<'a>),
+    ) -> Option<Rejection> {
+        let (mut reader, mut refused) = (Reader::new(changes), None);
+        while let rest @ [_, ..] = reader.peek() {
+            let change = match Change::decode(&mut reader) {
+                Ok(change) => change,
+                Err(why) => {
+                    self.note_loss(&[]);
+                    return Some(why);
+                }
+            };
+            let (encoded, next) = rest.split_at(rest.len() - reader.peek().len());
+            self.count += 1;
+            self.unfinished = Some((self.count, self.queue_of(&change)));
+            let applied = if self.is_of_omitted_queue(&change) {
+                None
+            } else if self.omissions.changes.contains(&self.count) {
+                self.note_loss_in(change.queue(), encoded);
+                None
+            } else if !self.is_exact {
+                self.adapt(change, next)
+            } else if let Err(why) = self.store.apply_one(change) {
+                self.note_loss_in(change.queue(), encoded);
+                refused = Some(why);
+                None
+            } else {
+                Some(change)
             };
             self.has_began |= matches!(applied, Some(Change::Began { .. }));
             let id = |slot| self.store.catalog.find(slot).map(|queue| queue.id);
             applied.and_then(|it| Payloads::of_change(&it, id)).into_iter().for_each(&mut place);
-            if applied.is_none() && self.is_exact {
-                self.note_loss(&[]);
-            }
+            self.unfinished = None;
         }
         self.store.shed_applied();
+        refused
+    }
+
+    fn queue_of(&self, change: &Change<'_>) -> Option<QueueId> {
+        self.store.catalog.find(change.queue()?).map(|queue| queue.id)
+    }
+
+    /// Such a queue exists until the end. It keeps its name, and the blobs that other queues share.
+    fn is_of_omitted_queue(&self, change: &Change<'_>) -> bool {
+        use Change::{Chunk, Deleted, OutlinedChunk, Renamed};
+        !matches!(change, Renamed { .. } | Deleted { .. } | Chunk { .. } | OutlinedChunk { .. })
+            && self.queue_of(change).is_some_and(|queue| self.omissions.queues.contains(&queue))
     }
 
     /// Applies only those of the changes that define queues, and none about their messages.
@@ -150,7 +215,7 @@ impl Salvage {
         self.note_loss(&[]);
         let mut reader = Reader::new(changes);
         while let Ok(change) = Change::decode(&mut reader) {
-            if !change.is_of_messages() {
+            if !change.is_of_messages() && !self.is_of_omitted_queue(&change) {
                 self.has_began |= self.adapt(change, reader.peek()).is_some();
             }
         }
@@ -159,10 +224,16 @@ impl Salvage {
     /// Notes that changes are missing here. `damaged` are their bytes, if any are left. These only
     /// serve to name what is lost.
     pub fn note_loss(&mut self, damaged: &[u8]) {
+        self.note_loss_in(None, damaged);
+    }
+
+    /// Like [`Salvage::note_loss`]. `only` is the slot of the changes' queue, if that is known.
+    fn note_loss_in(&mut self, only: Option<u32>, damaged: &[u8]) {
         if std::mem::take(&mut self.is_exact) {
             self.take_leases();
         }
         let slots = self.store.catalog.iter().map(|queue| queue.id.slot() as u32);
+        let slots = slots.filter(|slot| only.is_none_or(|only| only == *slot));
         self.unsure.extend(slots.flat_map(|slot| (0..SCHEDULED).map(move |log| (slot, log))));
         let mut reader = Reader::new(damaged);
         while let Ok(change) = Change::decode(&mut reader) {

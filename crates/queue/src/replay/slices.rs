@@ -93,29 +93,38 @@ impl<'a> Replay<'a> {
         visit: Visit<'_>,
     ) -> io::Result<Vec<QueueId>> {
         match Size::Slice.or(0) {
-            0 => self.write_unchecked(slice_bytes, write, visit),
+            0 => Ok(self.write_unchecked(slice_bytes, write, visit)?.0),
             bytes => self.write_checked(bytes as u64, write, visit),
         }
     }
 
+    /// Counts the messages after all changes, with the memory of [`Replay::write_state`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn count_messages(self, slice_bytes: u64) -> io::Result<u64> {
+        Ok(self.write_unchecked(slice_bytes, &mut |_| Ok(()), &mut |_, _| ())?.1)
+    }
+
+    /// Returns the queues, and the number of their messages.
     fn write_unchecked(
         self,
         bytes: u64,
         write: Write<'_>,
         visit: Visit<'_>,
-    ) -> io::Result<Vec<QueueId>> {
+    ) -> io::Result<(Vec<QueueId>, u64)> {
         if let Some(store) = self.restore(bytes)? {
             // A partition without changes has no state.
             if store.segments.changes.follows {
                 store.write_state(write)?;
             }
             store.visit_weighed(visit);
-            return Ok(store.queue_ids());
+            return Ok((store.queue_ids(), store.messages()));
         }
         let survey = &Survey::of(self)?;
         let output = Output::new(survey, write, visit);
-        Slicer { survey, output, bytes_min: bytes, state_bytes: 0 }.write()?;
-        Ok(survey.queues.values().map(|queue| queue.id).collect())
+        let slicer = Slicer { survey, output, bytes_min: bytes, state_bytes: 0, messages: 0 };
+        Ok((survey.queues.values().map(|queue| queue.id).collect(), slicer.write()?))
     }
 
     /// Applies all changes to one store. Returns `None` if that needs too much memory.
@@ -172,12 +181,14 @@ struct Slicer<'a> {
     survey: &'a Survey<'a>,
     output: Output<'a>,
     bytes_min: u64,
-    /// The memory of all slices so far.
+    /// The memory and the messages of all slices so far.
     state_bytes: u64,
+    messages: u64,
 }
 
 impl Slicer<'_> {
-    fn write(mut self) -> io::Result<()> {
+    /// Returns the number of messages.
+    fn write(mut self) -> io::Result<u64> {
         let all = Vec::from_iter(self.survey.queues.keys().copied());
         let (mut rest, mut share) = (&all[..], u64::MAX);
         while !rest.is_empty() {
@@ -201,7 +212,7 @@ impl Slicer<'_> {
                 rest = &rest[count..];
             }
         }
-        self.output.finish()
+        self.output.finish().map(|()| self.messages)
     }
 
     /// Copies the deduplication ids that are still in the windows of their queues.
@@ -256,6 +267,7 @@ impl Slicer<'_> {
         slice.measure();
         slice.complete(self.survey.now.ms());
         self.state_bytes += slice.peak_bytes;
+        self.messages += slice.store.messages();
         self.output.add(&slice.store, kinds)
     }
 }

@@ -14,9 +14,9 @@ use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::fdatasync;
 use rustix::io::{pread, pwrite, retry_on_intr};
 
-use crate::machine::panics::vital;
 use crate::limits::LARGE_LOADS_MAX;
 use crate::machine::interface::{Purpose, Token};
+use crate::machine::panics::vital;
 use crate::machine::sizing::THREADS_REMEDY;
 use crate::machine::slices::{WRITER_SLICE_NS, request_short_slices};
 

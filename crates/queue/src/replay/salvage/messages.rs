@@ -44,6 +44,7 @@ impl Salvage {
         let queue = self.store.catalog.find(QueueId(id).slot() as u32);
         let log = queue.and_then(|queue| queue.logs.get(log.into()));
         queue.is_none_or(|queue| queue.id.0 == id)
+            && !self.omissions.queues.contains(&QueueId(id))
             && log.is_none_or(|log| log.next_sequence() <= run.first)
     }
 

@@ -9,6 +9,7 @@ use ringway_workflows::Change as Part;
 
 use super::{Loss, Salvage};
 use crate::log::cache::{Key, StoredRun};
+use crate::log::changes::Change;
 use crate::log::logs::priority_of;
 use crate::log::records::{INSTANCES, run_of};
 use crate::store::Store;
@@ -20,6 +21,7 @@ impl Salvage {
     /// Returns the store, all of whose payloads can be read, and what it lacks. `check` returns the
     /// positions of a run that cannot be read, in order.
     pub fn finish(mut self, check: Check<'_>) -> (Store, Vec<Loss>) {
+        self.delete_omitted_queues();
         self.list_last_puts();
         self.list_definitions();
         let mut blobs = BTreeSet::new();
@@ -46,6 +48,14 @@ impl Salvage {
             }
         }
         (self.store, self.losses)
+    }
+
+    fn delete_omitted_queues(&mut self) {
+        for id in &self.omissions.queues {
+            let Ok(queue) = self.store.catalog.get(*id) else { continue };
+            self.losses.push(Loss::Queue(queue.name.as_str().to_owned()));
+            self.store.apply_one(Change::Deleted { queue: id.slot() as u32 }).expect("it exists");
+        }
     }
 
     /// Lists the messages in damaged changes whose loss no later put has shown.

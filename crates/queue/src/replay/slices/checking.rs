@@ -24,7 +24,7 @@ impl Replay<'_> {
         visit: Visit<'_>,
     ) -> io::Result<Vec<QueueId>> {
         let (mut sliced, mut whole, mut named) = (Vec::new(), Vec::new(), BTreeSet::new());
-        let queues = self.write_unchecked(
+        let (queues, messages) = self.write_unchecked(
             bytes,
             &mut |part| io::Write::write_all(&mut sliced, part).and_then(|()| write(part)),
             &mut |run, bytes_of| {
@@ -33,7 +33,8 @@ impl Replay<'_> {
             },
         )?;
         let append = &mut |part: &[u8]| io::Write::write_all(&mut whole, part);
-        self.write_unchecked(u64::MAX, append, &mut |_, _| ())?;
+        let (_, of_whole) = self.write_unchecked(u64::MAX, append, &mut |_, _| ())?;
+        assert_eq!(messages, of_whole, "the messages of slices, then those of a whole replay");
         let stores = [sliced, whole].map(|it| self.store_with(&it).expect("a state fits"));
         let mut needed = BTreeSet::new();
         stores[0].visit_payloads(|run| needed.extend(payloads(run)));
