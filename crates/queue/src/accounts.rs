@@ -209,6 +209,10 @@ fn measure(queue: &Queue, workflows: &Workflows) -> Owned {
             Bytes::new(size_of_val(&**entry) + entry.heap_bytes(), flow.checkpoint_bytes()),
             Bytes::new(flow.history_heap_bytes(), flow.history_checkpoint_bytes()),
         );
+        if queue.options.level.is_memory() {
+            (owned.jobs.checkpoint, owned.history.checkpoint) = (0, 0);
+            owned.definition.checkpoint += flow.definitions_checkpoint_bytes();
+        }
     }
     owned
 }

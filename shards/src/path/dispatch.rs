@@ -102,7 +102,7 @@ impl<S> Dispatcher<'_, S> {
     #[inline]
     fn route(&mut self, connection: &mut Connection<S>, peer: u64, frame: Frame<'_>) -> Flow {
         if frame.header.kind == Kind::Control as u8
-            && let Some(flow) = self.route_patch(connection, peer, frame)
+            && let Some(flow) = self.route_declaration(connection, peer, frame)
         {
             return flow;
         }
@@ -124,26 +124,17 @@ impl<S> Dispatcher<'_, S> {
         }
     }
 
-    /// Routes a declaration by its name, and keeps a change of a spread queue behind earlier puts
-    /// to its parts. Returns `None` for other frames.
+    /// Routes a declaration by its name. Returns `None` for other frames.
     #[cold]
-    fn route_patch(
+    fn route_declaration(
         &mut self,
         connection: &mut Connection<S>,
         peer: u64,
         frame: Frame<'_>,
     ) -> Option<Flow> {
+        let Patching::Declare(declare) = Patching::of(frame)? else { return None };
         let partitions = self.performer.stores.partitions();
-        let id = match Patching::of(frame)? {
-            Patching::Declare(declare) => partitions.id_named(&declare.name),
-            Patching::Alter(queue, _) => {
-                return self
-                    .performer
-                    .spreads
-                    .has(queue)
-                    .then(|| self.begin(connection, peer, frame));
-            }
-        };
+        let id = partitions.id_named(&declare.name);
         let frame = Frame { body: &[&id.0.to_le_bytes(), &frame.body[8..]].concat(), ..frame };
         Some(match partitions.shard_of(id) {
             shard if shard == self.performer.shard => self.serve(connection, peer, frame),

@@ -12,6 +12,7 @@ pub mod handoff;
 pub mod operations;
 pub mod perform;
 pub mod reply;
+pub mod routes;
 
 #[doc(hidden)]
 pub use crate::old_paths::path::*;

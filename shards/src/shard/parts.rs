@@ -23,6 +23,10 @@ impl<W: World> Shard<W> {
         let new = self.replace_lost_parts(known);
         self.align_parts(known, &new);
         self.end_unlisted_parts(known);
+        let is_of_workflow =
+            |part| Part::decode(part).is_ok_and(|it| it.name.ends_with(ringway_workflows::SUFFIX));
+        let parts = known.parts.iter().filter(|(_, (_, part))| is_of_workflow(part));
+        self.performer.spreads.of_workflows = parts.map(|(id, _)| *id).collect();
     }
 
     /// Replaces the parts in a Raft group that was given up by empty ones, so that the other parts

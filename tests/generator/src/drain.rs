@@ -1,6 +1,8 @@
 //! Judges progress: once the load has stopped, an operator resumes everything, and workers then
 //! have to be able to finish all messages and instances. Nothing is purged or cancelled for that.
 
+use std::collections::BTreeMap;
+
 use ringway_checker::Ask;
 use ringway_checker::chance::Chance;
 use ringway_checker::clients::Outside;
@@ -96,12 +98,11 @@ impl Drain<'_> {
         let mut pass = Pass { left: self.generator.unanswered(), finished: 0 };
         for (name, queue) in self.queues()? {
             let groups = self.resume(queue)?;
-            if name.ends_with(".flow") && self.tend_workflow((&name, queue), &mut pass)? {
-                // The workflow consumes its own queue.
-            } else {
-                for group in groups {
-                    pass.finished += self.finish_some(queue, group)?;
-                }
+            let has_workflow =
+                name.ends_with(".flow") && self.tend_workflow((&name, queue), &mut pass)?;
+            // A workflow consumes its default group itself.
+            for (_, group) in groups.iter().filter(|it| !has_workflow || !it.0) {
+                pass.finished += self.finish_some(queue, *group)?;
             }
             let stat = self.ask(Request::Stat { queue: Some(queue) })?;
             let Reply::Figures(figures) = stat.reply() else { continue };
@@ -114,8 +115,8 @@ impl Drain<'_> {
     }
 
     /// Removes everything that holds a queue's messages back on purpose, or puts new ones. Returns
-    /// its groups.
-    fn resume(&mut self, queue: QueueId) -> Checked<Vec<GroupId>> {
+    /// its groups, and for each whether it is the default one.
+    fn resume(&mut self, queue: QueueId) -> Checked<Vec<(bool, GroupId)>> {
         if let Reply::Described(it) = self.ask(Request::Describe { queue })?.reply()
             && (it.puts_paused || it.takes_paused)
         {
@@ -138,7 +139,7 @@ impl Drain<'_> {
             let operation = GroupOperation::Alter { flags: GroupFlags::default() };
             self.ask(Request::Group(ChangeGroup { queue, name: group.name, operation }))?;
         }
-        Ok(groups.iter().map(|it| it.group).collect())
+        Ok(groups.iter().map(|it| (it.name == "default", it.group)).collect())
     }
 
     fn remove_late_messages(&mut self, queue: QueueId) -> Checked {
@@ -166,7 +167,8 @@ impl Drain<'_> {
     /// has no workflow.
     fn tend_workflow(&mut self, (name, queue): (&str, QueueId), pass: &mut Pass) -> Checked<bool> {
         let page = self.workflow(queue, &json!({ "list_in": ["running", { "limit": 100 }] }))?;
-        let Some(running) = page[0]["counts"]["running"].as_u64() else {
+        let running = page[0]["counts"]["running"].as_u64().filter(|_| page[0]["version"] != 0);
+        let Some(running) = running else {
             if name == INNER {
                 self.workflow(queue, &json!({ "define": "[s0]\nqueue = 'a'" }))?;
             }
@@ -243,19 +245,18 @@ impl Drain<'_> {
         Ok(Pass { left: Vec::from_iter((!is_stored).then(|| "a put".into())), finished: 0 })
     }
 
-    fn queues(&mut self) -> Checked<Vec<(String, QueueId)>> {
-        let (mut all, mut cursor) = (Vec::new(), 0);
-        loop {
-            let page = self.ask(Request::List { cursor, limit: 100, prefix: "" })?;
+    fn queues(&mut self) -> Checked<BTreeMap<String, QueueId>> {
+        // Only a list with their prefix has the queues of the server itself.
+        let (mut all, mut pages) = (BTreeMap::new(), vec![("", 0), ("ringway-", 0)]);
+        while let Some((prefix, cursor)) = pages.pop() {
+            let page = self.ask(Request::List { cursor, limit: 100, prefix })?;
             let Reply::Page { next_cursor, entries } = page.reply() else {
                 return Err(format!("queues cannot be listed: {:?}", page.reply()));
             };
             all.extend(entries.iter().map(|it| (it.name.to_owned(), it.queue)));
-            cursor = next_cursor;
-            if cursor == 0 {
-                return Ok(all);
-            }
+            pages.extend((next_cursor > 0).then_some((prefix, next_cursor)));
         }
+        Ok(all)
     }
 }
 

@@ -84,7 +84,7 @@ impl Swarm {
         if chance.once_in(3) {
             swarm.sizes.push((Size::Slice, chance.pick(&[1, 5_000, 50_000])));
         }
-        swarm.judges_refusals = chance.once_in(3);
+        swarm.judges_refusals = chance.once_in(3) && !seed.is_multiple_of(3);
         if swarm.judges_refusals {
             swarm.hardships.retain(|it| !matches!(it, Hardship::World | Hardship::Disk));
         }

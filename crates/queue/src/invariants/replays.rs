@@ -12,6 +12,9 @@ use crate::replay::record::{Writer, runs, time_at, write_queue};
 use crate::state::queue::Queue;
 use crate::store::Store;
 
+/// The most common facts that a difference is shown with.
+const SHOWN_MAX: usize = 200;
+
 type Facts = BTreeSet<String>;
 
 impl Store {
@@ -34,7 +37,11 @@ impl Store {
             });
             let (name, more, less) = (own.name.as_str(), &live - &logged, &logged - &live);
             let [more, less] = [&more, &less].map(|it| Vec::from_iter(it.iter().take(5)));
-            assert!(live == logged, "the queue {name} has {more:?}, and {how} {less:?}");
+            assert!(
+                live == logged,
+                "the queue {name} has {more:?}, and {how} {less:?}\nboth have {:#?}",
+                Vec::from_iter(live.intersection(&logged).take(SHOWN_MAX))
+            );
         }
     }
 
@@ -52,33 +59,48 @@ impl Store {
 
     fn list_stored(&self, queue: &Queue, facts: &mut Facts) {
         self.list_messages(queue, facts);
+        let (mut packed, mut borders) = (Vec::new(), BTreeSet::new());
         let mut add = |change: &Change<'_>| {
             match change {
                 // Each store drops the long payloads of parts at its own time.
                 Change::Instance { id, part, .. } | Change::OutlinedPart { id, part, .. } => {
                     facts.insert(format!("{id} has {part}"));
                 }
-                Change::JobsEnded { jobs, .. } => {
-                    facts.extend(jobs.iter().map(|it| format!("{it:?}")))
+                // Each store also cuts rows and records into changes in its own way.
+                Change::InstancesPacked { rows, .. } => packed.extend_from_slice(rows),
+                Change::OutlinedHistory { kind, position, length, .. } => {
+                    let ends = [*position, position + u64::from(*length)].map(|it| (*kind, it));
+                    borders = &borders ^ &BTreeSet::from(ends);
                 }
                 _ => facts.extend([text_of(change)]),
             }
             Ok::<_, Infallible>(())
         };
         let Ok(()) = self.write_workflow(queue.id.slot() as u32, &mut add);
-        let Ok(()) = queue.known_jobs().map_or(Ok(()), |jobs| jobs.write(&mut add));
+        let Ok(()) = queue.known_jobs().map_or(Ok(()), |it| it.notes.write(queue.id, &mut add));
+        facts.extend([format!("packed {}", packed.escape_ascii()), format!("history {borders:?}")]);
+        let Some(jobs) = queue.known_jobs() else { return };
+        let outcomes =
+            jobs.latest_first(None).map(|it| format!("{:?} {:?}", jobs[it], jobs.label(it)));
+        facts.extend(outcomes);
+        let order = jobs.tracked().enumerate();
+        facts.extend(order.map(|(at, slot)| format!("outcome {at} is {}", jobs[slot].id)));
     }
 
     fn list_messages(&self, queue: &Queue, facts: &mut Facts) {
         let segments = &self.segments;
         for slot in queue.logs.iter().flat_map(|it| it.slots(segments)) {
             for (first, end, is_kept) in runs(&segments[slot]) {
-                facts.extend((first..end).map(|sequence| match is_kept {
-                    true => format!("{sequence} is kept"),
-                    false => {
-                        format!("{sequence} lives since {}", segments[slot].put_at_ms(sequence))
-                    }
-                }));
+                let (segment, state) = (&segments[slot], if is_kept { "kept" } else { "needed" });
+                let piece = segments.piece(slot, first, (end - first) as u32);
+                segment.for_each_traits(piece, |Piece { sequence, .. }, traits| {
+                    let labels = [traits.id(), traits.ordered_by(), traits.tenant()];
+                    let labels = labels.map(|it| it.unwrap_or_default().escape_ascii().to_string());
+                    let put_ms = segment.put_at_ms(sequence);
+                    facts.insert(format!(
+                        "{sequence} {labels:?} was put at {put_ms}, and is {state}"
+                    ));
+                });
             }
         }
         for (index, group) in queue.groups.iter() {

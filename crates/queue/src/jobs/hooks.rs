@@ -4,7 +4,7 @@
 use ringway_jobs::definition::Features;
 use ringway_jobs::words::to_json;
 use ringway_protocol::request::Put;
-use ringway_protocol::{QueueId, QueueOptions, Rejection};
+use ringway_protocol::{QueueId, QueueName, QueueOptions, Rejection, Tags};
 
 use crate::clock::Now;
 use crate::log::cache::{Load, Want};
@@ -51,8 +51,17 @@ impl Store {
         self.note_former_name(slot);
     }
 
+    /// The name decides which messages are jobs, and whether tenants take turns.
+    pub(crate) fn on_renamed(&mut self, slot: u32, before: &QueueName) {
+        let queue = self.catalog.at_mut(slot);
+        if before.is_dead_letter() && queue.has_headers {
+            queue.note_tags(Tags::ID | Tags::TENANT);
+        }
+        self.find_jobs_again(slot, None);
+    }
+
     pub(crate) fn on_deleting_group(&mut self, slot: u32, group: usize) {
-        self.hand_on_jobs(slot, group);
+        self.find_jobs_again(slot, Some(group));
     }
 
     /// The queue is still in the catalog.

@@ -139,25 +139,29 @@ impl Store {
         self.discarded.add(control);
     }
 
-    /// Follows jobs in the next group, if theirs is about to be deleted. Ends those that the next
-    /// group does not need.
-    pub(crate) fn hand_on_jobs(&mut self, slot: u32, group: usize) {
+    /// Finds the jobs of a queue anew, after a rename or before the deletion of the group `except`.
+    /// Ends those whose messages are no jobs any more. Visits each message of the oldest group.
+    pub(crate) fn find_jobs_again(&mut self, slot: u32, except: Option<usize>) {
         let queue = self.catalog.at_mut(slot);
-        if queue.known_jobs().is_some_and(|it| it.group == group) && !self.segments.changes.follows
-        {
-            let jobs = queue.jobs();
-            let before = Vec::from_iter(jobs.unfinished().map(|slot| jobs[slot]));
-            queue.find_jobs(&self.segments, &self.leases, Some(group));
-            for Job { id, sequence, .. } in before {
-                if queue.jobs().find(id).is_none()
-                    && let Some(one) = queue.message(&self.segments, sequence)
-                {
-                    queue.jobs().add(id, sequence);
-                    tracking::end(queue.jobs(), &mut self.segments, &one, State::Removed, None);
-                }
-            }
-            queue.jobs().review_notes();
+        let (name, group) = (queue.name.clone(), queue.oldest_group(except));
+        let Some(jobs) = queue.jobs_in(except) else { return };
+        jobs.set_name(&name);
+        if self.segments.changes.follows {
+            // It finds them when the changes of this request are complete, or when it takes over.
+            jobs.group = group;
+            return jobs.begin_anew(false);
         }
+        let before = Vec::from_iter(jobs.unfinished().map(|slot| jobs[slot]));
+        queue.find_jobs(&self.segments, &self.leases, except);
+        for Job { id, sequence, .. } in before {
+            if queue.jobs().find(id).is_none()
+                && let Some(one) = queue.message(&self.segments, sequence)
+            {
+                queue.jobs().add(id, sequence);
+                tracking::end(queue.jobs(), &mut self.segments, &one, State::Removed, None);
+            }
+        }
+        queue.jobs().review_notes();
     }
 
     /// Applies a recorded change of a queue's features.

@@ -5,7 +5,6 @@
 
 use ringway_jobs::words::{LabelledJob, State};
 use ringway_protocol::{Code, QueueId, Rejection, record};
-use ringway_workflows::SUFFIX;
 
 use super::letters::{AWAITS_LETTER, NO_MESSAGE, REPLACED};
 use crate::clock::Now;
@@ -13,6 +12,7 @@ use crate::log::changes::job::Job;
 use crate::log::dead_letter::Reason;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::Piece;
+use crate::operations::define::has_no_jobs;
 use crate::state::control::jobs::noted;
 use crate::state::control::label::Label;
 use crate::state::control::tracking::wall_ms;
@@ -335,6 +335,6 @@ impl Queue {
     }
 
     pub(super) fn has_no_jobs(&self) -> bool {
-        self.name.is_dead_letter() || self.name.as_str().ends_with(SUFFIX)
+        has_no_jobs(&self.name)
     }
 }

@@ -89,8 +89,7 @@ impl Store {
         let next = std::array::from_fn(|log| queue.logs.next_sequence(log));
         let group = if let Putting::Replayed(group) = putting { Some(group) } else { None };
         let has_ids = |jobs: &&mut Jobs| jobs.track_ms > 0 || put.records.tags().meets(Tags::ID);
-        let Some(jobs) = queue.jobs_in(group).filter(has_ids).filter(|_| putting != Putting::Dead)
-        else {
+        let Some(jobs) = queue.jobs_in(group).filter(has_ids) else {
             return self.store_placed(put, now, scratch).map_err(Obstacle::Refused);
         };
         jobs.forget_excess(&mut self.segments.changes);
@@ -139,7 +138,7 @@ impl Store {
             let jobs = self.catalog.at_mut(slot).jobs();
             let what = if is_revived { noted::REPLAYED } else { noted::FORGOTTEN };
             jobs.mark(*id, what, &mut self.segments.changes);
-            jobs.add(*id, *sequence);
+            jobs.enter_id(*id, *sequence);
         }
         if is_replay || !self.catalog.at_mut(slot).jobs().has_other_letters() {
             return;

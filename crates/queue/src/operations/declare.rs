@@ -6,10 +6,12 @@ use ringway_protocol::reply::{Description, ListEntry, QUEUE_COLUMNS};
 use ringway_protocol::request::{GroupFlags, Start};
 use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
 
+use super::define::has_no_jobs;
+use super::groups::GROUP_OF_WORKFLOW;
 use crate::clock::Now;
 use crate::limits::EXPIRED_PER_CALL_MAX;
 use crate::log::changes::Change;
-use crate::state::catalog::fit;
+use crate::state::catalog::{check_spread, fit};
 use crate::state::groups::GroupNumber;
 use crate::state::queue::{Pause, Queue};
 use crate::store::Store;
@@ -131,6 +133,7 @@ impl Store {
     pub fn alter(&mut self, id: QueueId, options: QueueOptions, now: Now) -> Result<(), Rejection> {
         let queue = self.catalog.get(id)?;
         let level = queue.options.level;
+        check_spread(&queue.name, queue.options.spread, options.spread)?;
         let options = self.catalog.with_level(fit(&queue.name, options)?, level)?;
         if options.level.is_memory() != level.is_memory() {
             let sentence = "a queue cannot change between memory and disk: declare another queue \
@@ -196,7 +199,9 @@ impl Store {
 
     /// Returns an error if a queue cannot have these options.
     pub fn check_options(&self, id: QueueId, options: &QueueOptions) -> Result<(), Rejection> {
-        fit(&self.catalog.get(id)?.name, *options).map(|_| ())
+        let queue = self.catalog.get(id)?;
+        check_spread(&queue.name, queue.options.spread, options.spread)?;
+        fit(&queue.name, *options).map(|_| ())
     }
 
     /// Pauses or resumes the puts and the takes of a queue. Paused puts are refused, and paused
@@ -226,6 +231,18 @@ impl Store {
             return Err(Rejection::new(Code::Conflict, "another queue has that name"));
         }
         fit(&name, queue.options)?;
+        check_spread(&name, 0, queue.options.spread)
+            .map_err(|why| Rejection { code: Code::Conflict, ..why })?;
+        if has_no_jobs(&name) && self.definition_of(id)?.has_features() {
+            let sentence = "the queues of dead letters and of workflows have no limits or job control: \
+                            switch these off first";
+            return Err(Rejection::new(Code::Conflict, sentence));
+        }
+        if name.as_str().ends_with(ringway_workflows::SUFFIX)
+            && queue.groups.default_group().is_none()
+        {
+            return Err(GROUP_OF_WORKFLOW);
+        }
         let dead_letters_name = name.dead_letter();
         if dead_letters.is_some()
             && dead_letters_name.as_ref().is_none_or(|name| taken(name).is_some())
@@ -258,6 +275,7 @@ impl Store {
         {
             self.catalog.at_mut(base).dead_letters = None;
         }
+        self.on_renamed(slot, &before);
     }
 
     /// Appends the groups and the pause state of a queue to `out`, for [`Store::take_on_traits`].

@@ -22,6 +22,11 @@ pub(crate) fn invalid(sentence: impl Into<String>) -> Refused {
     Refused { code: Code::InvalidOption, sentence: sentence.into() }
 }
 
+/// Returns true for the queues of dead letters and of workflows, which have no job control.
+pub(crate) fn has_no_jobs(name: &QueueName) -> bool {
+    name.is_dead_letter() || name.as_str().ends_with(SUFFIX)
+}
+
 impl Store {
     /// Returns the definition of a queue.
     pub fn definition_of(&self, id: QueueId) -> Result<Definition, Rejection> {
@@ -97,8 +102,7 @@ impl Store {
                 rate.clear();
             }
         }
-        let has_no_jobs = name.is_dead_letter() || name.as_str().ends_with(SUFFIX);
-        if has_no_jobs && new.features != old.features {
+        if has_no_jobs(name) && new.features != old.features && new.has_features() {
             return Err(invalid(
                 "the queues of dead letters and of workflows have no limits or job control: set \
                  them on the queues in which the jobs run",

@@ -1,7 +1,7 @@
 //! Creates, changes and deletes groups.
 
 use ringway_protocol::limits::GROUPS_PER_QUEUE_MAX;
-use ringway_protocol::request::{GroupFlags, Start};
+use ringway_protocol::request::{DEFAULT_GROUP_NAME, GroupFlags, Start};
 use ringway_protocol::{Code, GroupId, QueueId, QueueName, Rejection};
 
 use crate::clock::Now;
@@ -20,6 +20,11 @@ use crate::state::queue::{Queue, lifetime_ms};
 use crate::store::Store;
 
 const GROUP_GONE: Rejection = Rejection::new(Code::NoSuchGroup, "the group was deleted meanwhile");
+
+pub(super) const GROUP_OF_WORKFLOW: Rejection = Rejection::new(
+    Code::Conflict,
+    "the queue of a workflow needs the group `default`, in which the workflow gets its results",
+);
 
 impl Store {
     /// Creates a group that begins at `start`, or finds an existing one with the same name and
@@ -138,6 +143,9 @@ impl Store {
         if queue.groups.len() == 1 {
             let sentence = "a queue keeps its last group: make another one first";
             return Err(Rejection::new(Code::Conflict, sentence));
+        }
+        if name == DEFAULT_GROUP_NAME && queue.name.as_str().ends_with(ringway_workflows::SUFFIX) {
+            return Err(GROUP_OF_WORKFLOW);
         }
         let group = queue.groups.id(index);
         self.remove_group(id, index);

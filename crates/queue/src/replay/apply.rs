@@ -102,7 +102,6 @@ impl Store {
             Change::Joined { queue, group, starts } => {
                 let starts: Vec<u64> = starts.iter().collect();
                 self.join_group_at(self.catalog.at(queue).id, group.into(), &starts, now);
-                self.catalog.at_mut(queue).doubt_jobs_of(group.into());
             }
             Change::Purged { queue, group, kept } => self.purge_again(queue, group, kept),
             Change::GroupDeleted { queue, group } => {

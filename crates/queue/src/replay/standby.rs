@@ -46,7 +46,7 @@ impl Store {
         if records.tags().meets(Tags::ID)
             && let Some(jobs) = queue.jobs_in(None).filter(|jobs| jobs.are_followed())
         {
-            (sequence..).zip(records.iter()).for_each(|(at, it)| jobs.enter(it.id(), at));
+            (sequence..).zip(records.iter()).for_each(|(at, it)| jobs.enter(&it, at));
         }
     }
 
@@ -92,7 +92,7 @@ impl Queue {
     pub(super) fn index_again(&mut self, segments: &mut Segments, group: usize, one: &Piece) {
         self.need_key_again(segments, group, one);
         if let Some(jobs) = self.jobs_in(Some(group)).filter(|jobs| jobs.are_followed()) {
-            jobs.enter(segments.traits_of(one).id(), one.sequence);
+            jobs.enter(&segments.traits_of(one), one.sequence);
         }
     }
 

@@ -292,6 +292,7 @@ impl Catalog {
             return Ok((queue.id, false));
         }
         let options = options.unwrap_or_else(|| defaults_for(&name, self.defaults));
+        check_spread(&name, 0, options.spread)?;
         Ok((self.create(name, options, part, now_ns)?, true))
     }
 
@@ -552,6 +553,16 @@ pub(crate) fn fit(name: &QueueName, options: QueueOptions) -> Result<QueueOption
         ));
     }
     Ok(options)
+}
+
+/// Refuses more parts for the queue of a workflow.
+pub(crate) fn check_spread(name: &QueueName, old: u16, new: u16) -> Result<(), Rejection> {
+    if new > old.max(1) && name.as_str().ends_with(ringway_workflows::SUFFIX) {
+        let sentence = "a workflow runs on one shard, so its queue cannot be spread: spread the \
+                        queues of its steps";
+        return Err(Rejection::new(Code::Unsupported, sentence));
+    }
+    Ok(())
 }
 
 /// Returns true if a declaration with all options fits an existing queue. Released clients send the

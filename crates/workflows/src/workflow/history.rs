@@ -43,6 +43,11 @@ impl Workflow {
         ((self.size + self.versions_size + self.packed.size()).checkpoint + end) as u64
     }
 
+    /// Returns the part of [`Workflow::checkpoint_bytes`] that the definitions have.
+    pub fn definitions_checkpoint_bytes(&self) -> u64 {
+        self.versions_size.checkpoint as u64
+    }
+
     /// Returns the size of the instances that [`Workflow::forget_while`] can forget.
     pub fn history(&self) -> Size {
         let ended = self.ended[0].len() + self.ended[1].len();

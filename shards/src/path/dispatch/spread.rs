@@ -1,10 +1,9 @@
-//! Dispatches frames about spread queues: to one of the parts if that is enough, otherwise to a
-//! cross-shard operation.
+//! Dispatches frames about spread queues by their [`Route`]: to one of the parts if that is enough,
+//! otherwise to a cross-shard operation.
 
-use ringway_jobs::words::{Ask, from_json};
 use ringway_protocol::request::Take;
 use ringway_protocol::{
-    Code, Frame, Kind, LeaseId, QueueId, Rejection, Request, SubscriptionId, Tags, Target,
+    Code, Frame, Kind, QueueId, Rejection, Request, SubscriptionId, Tags, Target,
 };
 
 use super::{Dispatcher, Promise, stall};
@@ -15,6 +14,7 @@ use crate::path::operations::Runner;
 use crate::path::operations::holds::transfer_queues;
 use crate::path::operations::spread::Placing;
 use crate::path::perform::TOO_MUCH;
+use crate::path::routes::Route;
 use crate::queue::{NO_BLOBS, TOO_MANY_SUBSCRIPTIONS};
 
 const NO_SUCH_SUBSCRIPTION: Rejection = Rejection::new(
@@ -27,12 +27,6 @@ const IS_A_PART: Rejection = Rejection::new(
     "that is a part of a spread queue: use the id that an open of its name returns",
 );
 
-/// Returns the request of job control in a frame.
-fn control_of(frame: Frame<'_>) -> Option<Ask> {
-    let Ok(Request::Control { ask, .. }) = Request::decode(frame) else { return None };
-    from_json(ask).ok()
-}
-
 impl<S> Dispatcher<'_, S> {
     /// Serves a frame about a spread queue. Returns `None` if it is about another queue or invalid.
     /// Such a frame is dispatched as if no queue were spread.
@@ -42,39 +36,24 @@ impl<S> Dispatcher<'_, S> {
         peer: u64,
         frame: Frame<'_>,
     ) -> Option<Flow> {
-        let here = self.performer.shard;
         let kind = Kind::from_number(frame.header.kind)?;
-        let number = |at: usize| {
-            let bytes = frame.body.get(at..)?.first_chunk()?;
-            Some(u64::from_le_bytes(*bytes))
-        };
-        if kind == Kind::Move {
-            return None;
-        }
-        if kind == Kind::Transfer {
-            let (from, to) = transfer_queues(frame.body);
-            // An id whose partition does not exist is refused by the ordinary dispatch.
-            let partitions = self.performer.stores.partitions();
-            if [from, to].into_iter().flatten().any(|it| !partitions.has(it.partition())) {
-                return None;
+        let (spreads, here) = (&self.performer.spreads, self.performer.shard);
+        let queue = match kind.target() {
+            Target::Connection | Target::Name | Target::Server => return None,
+            Target::Queues if kind == Kind::Transfer => self.spread_in_transfer(frame)?,
+            Target::Queue | Target::Queues => {
+                QueueId(u64::from_le_bytes(*frame.body.first_chunk()?))
             }
-            let is_spread = |queue: QueueId| self.performer.spreads.get(queue).is_some();
-            let any = from.is_some_and(is_spread) || to.is_some_and(is_spread);
-            return any.then(|| self.begin(connection, peer, frame));
-        }
-        // Each part has a history and dead letters of its own.
-        let suits_part = |ask: Ask| {
-            ask.is_about_partition() || matches!(ask, Ask::History {} | Ask::DeadLetters(_))
         };
-        if self.administers_part(kind, || number(0)) && !control_of(frame).is_some_and(suits_part) {
-            return Some(self.refuse(connection, peer, frame, IS_A_PART));
-        }
-        if kind.target() != Target::Queue {
-            return None;
-        }
-        let spread = self.performer.spreads.get(QueueId(number(0)?))?;
-        Some(match kind {
-            Kind::Put => {
+        let Some(spread) = spreads.get(queue) else {
+            spreads.whole(queue)?;
+            let is_allowed = matches!(kind, Kind::Put | Kind::Take | Kind::Ack | Kind::Nack)
+                || matches!(Route::of(frame), Route::Usual);
+            return (!is_allowed).then(|| self.refuse(connection, peer, frame, IS_A_PART));
+        };
+        Some(match Route::of(frame) {
+            Route::Usual | Route::FirstPart => return None,
+            Route::Put => {
                 let Ok(Request::Put(put)) = Request::decode(frame) else { return None };
                 if put.records.tags().meets(Tags::BLOB) {
                     return Some(self.refuse(connection, peer, frame, NO_BLOBS));
@@ -85,8 +64,8 @@ impl<S> Dispatcher<'_, S> {
                     Err(why) => self.refuse(connection, peer, frame, why),
                 }
             }
-            Kind::Take => {
-                let own = self.performer.spreads.on(spread, here).map(|at| (at, spread.parts[at]));
+            Route::Take => {
+                let own = spreads.on(spread, here).map(|at| (at, spread.parts[at]));
                 let (parts, now_ns) = (spread.parts.len(), self.performer.now.ns);
                 let Ok(Request::Take(take)) = Request::decode(frame) else { return None };
                 let stays = |(at, _): &(usize, QueueId)| {
@@ -95,7 +74,7 @@ impl<S> Dispatcher<'_, S> {
                 let own = own.filter(stays).map(|(_, part)| part);
                 self.take_spread(connection, peer, (take, own), frame)
             }
-            Kind::Subscribe => {
+            Route::Subscribe => {
                 let Ok(Request::Subscribe(subscribe)) = Request::decode(frame) else { return None };
                 if connection.holds.idle_count() >= SUBSCRIPTIONS_PER_ASKER_MAX as usize {
                     return Some(self.refuse(connection, peer, frame, TOO_MANY_SUBSCRIPTIONS));
@@ -103,43 +82,34 @@ impl<S> Dispatcher<'_, S> {
                 let bytes = subscribe.credit_bytes() as usize;
                 self.begin_promising(connection, peer, Promise { bytes, waits: true }, frame)
             }
-            Kind::Credit | Kind::Unsubscribe => {
-                let subscription = SubscriptionId(number(8)?);
-                self.change_subscription(connection, peer, subscription, frame)?
+            Route::Subscription => {
+                let id = SubscriptionId(u64::from_le_bytes(*frame.body.get(8..)?.first_chunk()?));
+                self.change_subscription(connection, peer, id, frame)?
             }
-            // The id of a lease contains its partition, and so leads to the part.
-            Kind::Ack | Kind::Nack | Kind::Extend => {
-                let queue = spread.parts[0];
-                let part = self.performer.spreads.leased(queue, LeaseId(number(8)?));
-                self.serve_part(connection, peer, part, frame)
-            }
-            Kind::Finish | Kind::Control => {
-                let lease =
-                    if kind == Kind::Finish { number(8)? } else { control_of(frame)?.lease()? };
-                let part = self.performer.spreads.leased(spread.parts[0], LeaseId(lease));
-                match self.performer.stores.partitions().shard_of(part) {
-                    shard if shard == here => self.serve(connection, peer, frame),
-                    shard => self.forward(connection, peer, (shard, Some(part)), frame),
+            Route::Lease(lease) => {
+                let part = spreads.leased(queue, lease);
+                let is_here = self.performer.stores.partitions().shard_of(part) == here;
+                match kind {
+                    // These find the part again, and a finish may need an operation.
+                    Kind::Finish | Kind::Control if is_here => self.serve(connection, peer, frame),
+                    _ => self.serve_part(connection, peer, part, frame),
                 }
             }
-            Kind::Upload => self.refuse(connection, peer, frame, NO_BLOBS),
-            // The options are in the first part, which has the id of the queue. A download is
-            // routed by the id of its blob.
-            Kind::Describe | Kind::Report | Kind::Download => return None,
-            _ => self.begin(connection, peer, frame),
+            Route::Transfer | Route::EachPart | Route::AllParts => {
+                self.begin(connection, peer, frame)
+            }
+            Route::Refused(why) => self.refuse(connection, peer, frame, why),
         })
     }
 
-    /// Returns true if a frame names a single part, but contains a request that must concern the
-    /// whole queue.
-    fn administers_part(&self, kind: Kind, number: impl Fn() -> Option<u64>) -> bool {
-        let names_a_queue = match kind {
-            Kind::Put | Kind::Take | Kind::Ack | Kind::Nack | Kind::Download => false,
-            Kind::Bind | Kind::Unbind => true,
-            _ => kind.target() == Target::Queue,
-        };
-        let queue = if names_a_queue { number() } else { None };
-        queue.is_some_and(|queue| self.performer.spreads.whole(QueueId(queue)).is_some())
+    /// Returns a spread queue that a transfer names. An id whose partition does not exist is left
+    /// to the usual route, which refuses it.
+    fn spread_in_transfer(&self, frame: Frame<'_>) -> Option<QueueId> {
+        let (from, to) = transfer_queues(frame.body);
+        let mut queues = from.into_iter().chain(to);
+        let partitions = self.performer.stores.partitions();
+        queues.clone().all(|it| partitions.has(it.partition())).then_some(())?;
+        queues.find(|queue| self.performer.spreads.has(*queue))
     }
 
     /// Serves a frame on a part of its queue, which is on this shard or another one.

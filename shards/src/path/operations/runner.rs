@@ -27,12 +27,16 @@ use crate::path::handoff::{
 };
 use crate::path::perform::define::Patching;
 use crate::path::perform::{Asker, Performed, Performer, UNLIMITED};
+use crate::path::routes::Route;
 use crate::queue::partitions::Partitions;
 use crate::stats::ShardStats;
 use crate::world::Outgoing;
 
 pub(super) const NO_SUCH_QUEUE: Rejection =
     Rejection::new(Code::NoSuchQueue, "the queue was deleted, or is not spread any more");
+
+const NO_OPERATION: Rejection =
+    Rejection::new(Code::InvalidOption, "this request cannot concern several shards");
 
 /// Runs operations, and gives them access to their shard.
 pub struct Runner<'a> {
@@ -490,7 +494,7 @@ impl Runner<'_> {
                 self.alter_spread((origin, Kind::Alter), queue, new)
             }
             Request::Control { .. } => {
-                self.patch_spread(origin, &Patching::of(frame).expect("no other is an operation"))
+                self.patch_spread(origin, &Patching::of(frame).ok_or(NO_OPERATION)?)
             }
             Request::Delete { queue } if !self.performer.spreads.has(queue) => {
                 self.delete(origin, queue)
@@ -499,13 +503,12 @@ impl Runner<'_> {
             | Request::Purge { queue }
             | Request::Delete { queue }
             | Request::Pause { queue, .. }
-            | Request::Rename { queue, .. }
             | Request::Groups { queue }
             | Request::Remove { queue, .. } => self.gather(origin, queue, (request, frame)),
             Request::Group(change) => self.gather(origin, change.queue, (request, frame)),
             Request::Browse(browse) => self.browse_part(origin, browse),
             Request::Subscribe(subscribe) => self.push_from_parts(origin, subscribe),
-            _ => unreachable!("no other request is an operation"),
+            _ => Err(Route::of(frame).check().err().unwrap_or(NO_OPERATION)),
         }
     }
 
@@ -578,19 +581,15 @@ fn concerns_others(performer: &Performer, frame: Frame<'_>) -> bool {
         Ok(Request::Open { name } | Request::Declare { name, options: None }) => {
             being_spread(performer, name).is_some()
         }
-        Ok(
-            Request::Stat { queue: Some(queue) }
-            | Request::Purge { queue }
-            | Request::Pause { queue, .. }
-            | Request::Rename { queue, .. }
-            | Request::Groups { queue }
-            | Request::Remove { queue, .. },
-        ) => spreads.has(queue),
         Ok(Request::Control { .. }) => {
             Patching::of(frame).is_some_and(|it| performer.patches_parts(&it))
         }
-        Ok(Request::Group(change)) => spreads.has(change.queue),
-        _ => false,
+        // The operation of a refused request only writes the refusal.
+        Ok(_) if matches!(Route::of(frame), Route::AllParts | Route::Refused(_)) => {
+            let queue = frame.body.first_chunk().map(|id| QueueId(u64::from_le_bytes(*id)));
+            queue.is_some_and(|queue| spreads.has(queue))
+        }
+        Ok(_) | Err(_) => false,
     }
 }
 
@@ -600,8 +599,9 @@ fn concerns_others(performer: &Performer, frame: Frame<'_>) -> bool {
 fn being_spread(performer: &Performer, name: &str) -> Option<(QueueId, QueueOptions)> {
     let queue = performer.stores.open(name).ok()?;
     let options = performer.stores.get(queue).options(queue).ok()?;
-    let is_being =
-        spread_over(options, performer.stores.partitions()) > 1 && !performer.spreads.has(queue);
+    let is_being = spread_over(options, performer.stores.partitions()) > 1
+        && !performer.spreads.has(queue)
+        && !name.ends_with(ringway_workflows::SUFFIX);
     is_being.then_some((queue, *options))
 }
 

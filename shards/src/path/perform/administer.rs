@@ -164,6 +164,8 @@ impl Performer {
             }
             GroupOperation::Delete => (self.stores.of(queue).delete_group(queue, name)?, true),
         };
+        // A workflow whose group was missing gets its results again.
+        self.await_results(queue);
         reply::group(out, ids, group, changed);
         Ok(())
     }

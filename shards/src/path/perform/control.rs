@@ -14,8 +14,9 @@ use super::define::Patching;
 use super::owners::{owner, pay_for_run};
 use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
+use crate::path::routes::Route;
+use crate::queue::Store;
 use crate::queue::journal::{AGEING_FORMAT, OWNERS_FORMAT};
-use crate::queue::{NOT_SPREAD, Store};
 use crate::storage::archive::Shortage;
 
 pub(super) const OLD_HOSTS: Rejection = Rejection::new(
@@ -186,10 +187,10 @@ impl Performer {
             return Err(OLD_HOSTS);
         }
         let knows_pools = self.stores.journal().allows(OWNERS_FORMAT);
-        if let Some(owner) = self
-            .owner_in(user, queue)
-            .filter(|_| !self.spreads.has(queue) || matches!(ask, Ask::RunSchedule(_)))
-        {
+        if self.spreads.has(queue) || self.spreads.whole(queue).is_some() {
+            Route::of_control(ask).check()?;
+        }
+        if let Some(owner) = self.owner_in(user, queue) {
             let store = self.stores.get(queue);
             match ask {
                 Ask::Show(_) if self.watches(user, queue) => {}
@@ -209,17 +210,6 @@ impl Performer {
         }
         match ask {
             Ask::Begin(_) | Ask::Refuse(_) | Ask::Handlers(_) if !knows_pools => Err(OLD_HOSTS),
-            Ask::Configure(_)
-            | Ask::Jobs(_)
-            | Ask::Wait(_)
-            | Ask::Show(_)
-            | Ask::Cancel(_)
-            | Ask::Retry(_)
-            | Ask::Delete(_)
-                if self.spreads.has(queue) =>
-            {
-                Err(NOT_SPREAD)
-            }
             Ask::SetSchedule(rule)
                 if rule.attributes != Attributes::default()
                     && !self.stores.journal().allows(AGEING_FORMAT) =>

@@ -79,8 +79,7 @@ impl Performer {
     /// Returns the reply to the request `HOLDERS` of an operation.
     pub(crate) fn holders_of_letter(&self, wanted: &str) -> String {
         let names: Vec<String> = from_json(wanted).expect("shards speak one protocol");
-        let all =
-            self.stores.iter().flat_map(|store| store.holders_of_letter(&names[0], &names[1..]));
+        let all = self.stores.iter().flat_map(|store| store.holders_of_letter(&names[1..]));
         to_json(&Vec::from_iter(all.take(HOLDERS_MAX)))
     }
 

@@ -16,8 +16,6 @@ use crate::users::Happened;
 /// Messages that one request may name. Finding one can take a search.
 const DELIVERIES_MAX: usize = 16;
 
-const SPREAD: Rejection =
-    Rejection::new(Code::Unsupported, "this needs a queue on one shard, and the queue is spread");
 const INVALID_STEPS: Rejection = Rejection::new(
     Code::InvalidOption,
     "a request names at most 16 deliveries, and a lease lasts at most 12 hours",
@@ -39,9 +37,6 @@ impl Performer {
         queue: QueueId,
         ask: Ask,
     ) -> Result<String, Refused> {
-        if self.spreads.has(queue) || self.spreads.whole(queue).is_some() {
-            return Err(SPREAD.into());
-        }
         let (now, store) = (self.now, self.stores.of(queue));
         Ok(match ask {
             Ask::Definition {} => to_json(&store.definition_of(queue)?.of_sqs()),

@@ -20,9 +20,6 @@ use crate::world::Outgoing;
 /// than that of any connection. No operation has it either.
 const WORKFLOWS: u64 = 1 << 61;
 
-const SPREAD: Rejection =
-    Rejection::new(Code::Unsupported, "the queue of a workflow is not spread over shards");
-
 const NOT_OWN: Rejection =
     Rejection::new(Code::NoSuchInstance, "this user has started no instance with this id");
 
@@ -50,9 +47,6 @@ impl Performer {
         ask: &str,
         out: &mut Vec<u8>,
     ) -> Result<Performed, Rejection> {
-        if self.spreads.has(queue) {
-            return Err(SPREAD);
-        }
         let name = self.stores.get(queue).name(queue)?;
         let may_read = self.gate.check(asker.origin.identity.user, Some(Permission::Take), name);
         let reply = match Ask::parse(ask) {
@@ -150,7 +144,7 @@ impl Performer {
     }
 
     /// Lets a workflow get the messages that arrive in its queue.
-    fn await_results(&mut self, queue: QueueId) {
+    pub(super) fn await_results(&mut self, queue: QueueId) {
         let origin = Origin::of_server(self.shard as u8, WORKFLOWS);
         if let Err(why) = self.stores.of(queue).await_results(queue, origin) {
             log::warn!("a workflow gets no results: {}", why.sentence);

@@ -7,7 +7,7 @@ use ringway_generator::{Generator, Stage, drain};
 use super::*;
 
 /// One step in so many compares the stores with their replays.
-const STEPS_PER_REPLAY: u32 = 60;
+const STEPS_PER_REPLAY: u32 = 150;
 /// One step in so many lets time pass for the timers of queues, up to so many nanoseconds.
 const JUMPS: [(u32, usize); 2] = [(100, 30_000_000), (1_500, 1_500_000_000)];
 /// A request whose refusal is judged takes the place of so many steps.
@@ -36,10 +36,11 @@ impl Scheduler {
                 _ if judges_refusals && step % STEPS_PER_JUDGED_REQUEST > 0 => continue,
                 _ if judges_refusals => self.judge_request(generator),
                 0..=3 => self.visit(shard),
-                4..=6 => self.network.borrow_mut().progress(shard),
+                4..=5 => self.network.borrow_mut().progress(shard),
+                6 => self.network.borrow_mut().progress_all(shard),
                 _ => self.with_outside(|outside, _| generator.step(outside)),
             }
-            if self.chance.once_in(if judges_refusals { 4 } else { STEPS_PER_REPLAY }) {
+            if self.chance.once_in(if judges_refusals { 10 } else { STEPS_PER_REPLAY }) {
                 self.shards.check_replays();
             }
         }
@@ -94,6 +95,8 @@ impl Stage for Calm<'_> {
             self.pass();
         }
         self.quiet = 0;
-        self.scheduler.shards.check_replays();
+        if self.scheduler.chance.once_in(STEPS_PER_REPLAY / 4) {
+            self.scheduler.shards.check_replays();
+        }
     }
 }

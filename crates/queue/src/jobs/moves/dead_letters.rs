@@ -13,7 +13,6 @@ use crate::clock::Now;
 use crate::limits::TRAIL_NAMES_MAX;
 use crate::log::events::Event;
 use crate::origin::Origin;
-use crate::state::control::jobs::Jobs;
 use crate::state::queue::Queue;
 use crate::store::Store;
 
@@ -101,12 +100,11 @@ impl Store {
 
     /// Returns the names of the queues that may have the dead letter of a job, whose queue has had
     /// the names `origins`. Visits every queue.
-    pub fn holders_of_letter(&self, job: &str, origins: &[String]) -> impl Iterator<Item = &str> {
-        // Earlier versions have noted no origins, but a start makes the id of each message known.
-        let has_id = |jobs: &Jobs| jobs.has_unfinished(jobs.hash(job.as_bytes()));
+    pub fn holders_of_letter(&self, origins: &[String]) -> impl Iterator<Item = &str> {
+        // Earlier formats have no origins, but a start notices each letter with an id.
         let holds = move |queue: &&Queue| {
             origins.iter().any(|it| queue.may_have_letters_of(it))
-                || queue.known_jobs().is_some_and(has_id)
+                || queue.known_jobs().is_some_and(|jobs| jobs.has_met_letters)
         };
         self.catalog.iter().filter(|it| it.logs.live() > 0).filter(holds).map(|it| it.name.as_str())
     }

@@ -86,8 +86,7 @@ impl Store {
         // For a workflow, a letter is a start like any other.
         let is_dead = !self.has_workflow(target)
             && record::first(record).is_some_and(|(it, _)| named_queue(&it).is_some());
-        let putting =
-            group.map_or(if is_dead { Putting::Dead } else { Putting::Moved }, Putting::Replayed);
+        let putting = group.map_or(Putting::Moved, Putting::Replayed);
         self.put_as(putting, &Put::new(target, Records::parse(record, 1)?), now, &mut stored)?;
         if let Some(group) = group {
             let queue = self.catalog.at_mut(target.slot() as u32);

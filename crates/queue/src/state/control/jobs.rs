@@ -7,7 +7,7 @@
 mod letters;
 pub(crate) mod notes;
 mod sizes;
-mod standby;
+mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -111,7 +111,13 @@ pub(crate) struct Jobs {
     /// The ids of notes without a job, which a purge leaves if a restart interrupts it. A store
     /// records nothing while it takes over, so they are forgotten before the next put.
     orphans: Vec<u128>,
-    followed: Option<Box<standby::Followed>>,
+    /// The same, kept up to date while a standby follows the jobs.
+    followed_orphans: Option<BTreeSet<u128>>,
+    admitted: unfinished::Admitted,
+    /// Whether a message with an id was not admitted, when the jobs were derived.
+    pub has_met_letters: bool,
+    /// The ids and sequences of the messages whose ids are [taken](unfinished).
+    shadowed: BTreeSet<(u128, u64)>,
     /// The sequences of unfinished jobs that were cancelled.
     pub cancelling: BTreeSet<u64>,
     /// The ids for which a client has waited, by their hashes. One stays as long as an end of it is
@@ -170,7 +176,10 @@ impl Jobs {
             notes,
             awaited_bytes: 0,
             orphans: Vec::new(),
-            followed: None,
+            followed_orphans: None,
+            admitted: unfinished::Admitted::All,
+            has_met_letters: false,
+            shadowed: BTreeSet::new(),
             cancelling,
             awaited: BTreeMap::new(),
             unawaited_ends: 0,
@@ -226,8 +235,7 @@ impl Jobs {
 
     #[inline]
     pub fn are_any_unfinished(&self) -> bool {
-        self.slots.len() > self.finished_count
-            || self.followed.as_ref().is_some_and(|it| !it.shadowed.is_empty())
+        self.slots.len() > self.finished_count || !self.shadowed.is_empty()
     }
 
     /// Describes a job, without the facts that only the message of an unfinished one tells.
@@ -390,6 +398,7 @@ impl Jobs {
             self.mark(outcome.id, noted::FORGOTTEN, changes);
         } else {
             self.remove(slot);
+            self.review_id(id);
         }
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ringway_jobs::words::State;
 use ringway_protocol::record::{CHOSEN, ID};
-use ringway_protocol::{Code, Record, Records, Rejection, record};
+use ringway_protocol::{Attribute, Code, Record, Records, Rejection, record};
 
 use super::jobs::{Jobs, noted};
 use super::label::Label;
@@ -35,8 +35,6 @@ pub(crate) enum Putting {
     Moved,
     /// Like `Moved`, for a dead letter that returns to the group with this index.
     Replayed(usize),
-    /// The message stays a dead letter, of which several can have the same id.
-    Dead,
 }
 
 /// The dead letter of a message.
@@ -61,7 +59,7 @@ pub(crate) struct Claims {
     pub known: Vec<(usize, u32, Option<u64>)>,
     /// The duplicates among them: their index, and the log to which they would have gone.
     duplicates: Vec<(usize, usize)>,
-    /// The records with the ids that the server has chosen. Empty if it has chosen none.
+    /// The records with the ids that the server has chosen or removed. Empty if all have their own.
     pub records: Vec<u8>,
 }
 
@@ -69,7 +67,8 @@ impl Queue {
     /// Returns the jobs of the queue, and creates their table if necessary.
     pub(crate) fn jobs(&mut self) -> &mut Jobs {
         if self.known_jobs().is_none() {
-            let jobs = Jobs::new(self.id, self.seed, self.oldest_group(None));
+            let mut jobs = Jobs::new(self.id, self.seed, self.oldest_group(None));
+            jobs.set_name(&self.name);
             self.control().jobs = Some(Box::new(jobs));
         }
         self.control().jobs.as_mut().expect("it was created")
@@ -92,7 +91,8 @@ impl Queue {
         std::iter::from_fn(move || {
             let (jobs, (record, rest)) = (self.known_jobs()?, record::first(records)?);
             records = rest;
-            Some(record.own_id().is_some_and(|id| jobs.has_unfinished(jobs.hash(id))))
+            let id = record.own_id().filter(|_| jobs.admits(&record));
+            Some(id.is_some_and(|id| jobs.has_unfinished(jobs.hash(id))))
         })
     }
 
@@ -106,7 +106,7 @@ impl Queue {
         self.duplicates(records).any(|it| it)
     }
 
-    fn oldest_group(&self, except: Option<usize>) -> usize {
+    pub(crate) fn oldest_group(&self, except: Option<usize>) -> usize {
         let groups = self.groups.iter().filter(|(index, _)| Some(*index) != except);
         groups.min_by_key(|(_, group)| group.number.incarnation()).map_or(0, |(index, _)| index)
     }
@@ -114,13 +114,7 @@ impl Queue {
     /// Notes the new sequence of a scheduled message that is due.
     #[inline]
     pub fn move_job(&mut self, record: &Record<'_>, from: u64, to: u64) {
-        let Some(jobs) = self.jobs_in(None) else { return };
-        if let Some(slot) = jobs.of_message(record.id(), from) {
-            jobs[slot].sequence = to;
-        } else if jobs.are_followed() {
-            jobs.leave(record.id(), from);
-            jobs.enter(record.id(), to);
-        }
+        self.jobs_in(None).into_iter().for_each(|jobs| jobs.move_message(record, from, to));
     }
 
     /// Returns the time for the letters of a message that dies in these groups now.
@@ -224,12 +218,6 @@ impl Queue {
         }
     }
 
-    /// Lets a standby find its jobs again if a new group has got the index of theirs.
-    pub(crate) fn doubt_jobs_of(&mut self, group: usize) {
-        let jobs = self.jobs_in(Some(group)).filter(|jobs| jobs.are_followed());
-        jobs.into_iter().for_each(|jobs| jobs.begin_anew(false));
-    }
-
     /// Finds the unfinished jobs in the messages of the oldest group, other than `except`. Visits
     /// each of these messages.
     pub(crate) fn find_jobs(
@@ -244,7 +232,7 @@ impl Queue {
         jobs.group = index;
         let mut add = |piece: Piece| {
             segments[piece.segment].for_each_traits(piece, |one, traits| {
-                jobs.enter(traits.id(), one.sequence);
+                jobs.enter(&traits, one.sequence);
             });
         };
         let group = self.groups.at(index);
@@ -300,6 +288,8 @@ pub(crate) fn end(
             next = jobs.following(slot);
             let outcome = Job { put_ms: put_ms(one.sequence), ..outcome };
             jobs.end(slot, outcome, &traits, &mut segments.changes);
+        } else {
+            jobs.leave(&traits, one.sequence);
         }
     });
     jobs.record_ends(&mut segments.changes);
@@ -366,22 +356,33 @@ impl Claims {
         let is_free = |id: &&[u8]| {
             sequence_in(id).is_none_or(|it| !next.iter().any(|next| is_ahead(it, *next)))
         };
-        let ids =
-            records.iter().map(|it| if is_replay { it.id().filter(is_free) } else { it.own_id() });
+        let ids = records.iter().map(|it| {
+            let id = if is_replay { it.id().filter(is_free) } else { it.own_id() };
+            id.filter(|_| jobs.admits(&it))
+        });
         self.hashes.extend(ids.map(|id| id.map(|id| jobs.hash(id))));
-        let chooses = jobs.track_ms > 0 && self.hashes.contains(&None);
+        let rewrites = self.hashes.contains(&None);
         if let Some(log) = scratch.together {
             scratch.placements.resize(self.hashes.len(), Placement::Priority(log));
         }
         let mut rest = records.as_bytes();
         let messages = scratch.placements.iter_mut().zip(self.hashes.iter().copied());
         for (index, (placement, mut id)) in messages.enumerate() {
-            if chooses && let Some((record, after)) = record::first(rest) {
-                if let (None, Placement::Priority(log)) = (id, *placement) {
+            if rewrites && let Some((record, after)) = record::first(rest) {
+                let lacks_id = id.is_none() && jobs.admits(&record);
+                if let (true, Placement::Priority(log)) =
+                    (lacks_id && jobs.track_ms > 0, *placement)
+                {
                     let mut text = [CHOSEN; 21];
                     let digits = decimal(next[log], text.last_chunk_mut().expect("20 of 21")).len();
                     id = Some(jobs.hash(&text[20 - digits..]));
                     record::write_with_header(&mut self.records, &record, ID, &text[20 - digits..]);
+                } else if lacks_id && record.id().is_some() {
+                    // Another queue has chosen that id, and this one may choose it for another job.
+                    let is_kept =
+                        |it: &Attribute<'_>| !matches!(it, Attribute::Header { name: ID, .. });
+                    let attributes = Vec::from_iter(record.attributes().filter(is_kept));
+                    record::write(&mut self.records, &attributes, record.payload);
                 } else {
                     self.records.extend_from_slice(&rest[..rest.len() - after.len()]);
                 }

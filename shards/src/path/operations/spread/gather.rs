@@ -39,10 +39,6 @@ impl Runner<'_> {
             return self.relay((origin, kind), queue, frame);
         }
         let spread = self.spread(queue)?;
-        if kind == Kind::Rename {
-            let sentence = "the name of a spread queue places its parts";
-            return Err(Rejection::new(Code::OtherShard, sentence));
-        }
         if wants_single_active(&request) {
             let sentence = "the parts of a spread queue have a consumer each";
             return Err(Rejection::new(Code::Unsupported, sentence));

@@ -237,8 +237,9 @@ impl Make {
     ) -> Self {
         let mut parts = runner.performer.spreads.parts(home.0);
         let known = parts.len();
-        let count = spread_over(&options, runner.partitions()).max(known);
-        parts.resize(count, QueueId(0));
+        if !name.as_str().ends_with(ringway_workflows::SUFFIX) {
+            parts.resize(spread_over(&options, runner.partitions()).max(known), QueueId(0));
+        }
         Self { name, options, home, parts, known, alters: None, is_dead_letters: false }
     }
 
@@ -270,6 +271,9 @@ impl Make {
         if let Err(refusal) = self.declare(operation, &mut new).await {
             self.undo(operation, new).await;
             return Err(refusal);
+        }
+        if self.parts.len() == 1 {
+            return Ok(());
         }
         let ids: Vec<u8> = self.parts.iter().flat_map(|part| part.0.to_le_bytes()).collect();
         let change = Change::Spread { order: self.options.spread_order, parts: &ids };
@@ -322,7 +326,9 @@ impl Make {
                     new.features = features.clone();
                     stores.of(home).define(home, new, *now)?;
                 }
-                stores.of(home).note_parts(home, order, &self.parts);
+                if self.parts.len() > 1 {
+                    stores.of(home).note_parts(home, order, &self.parts);
+                }
                 Ok::<(), Rejection>(())
             })?;
             operation.committed().await;

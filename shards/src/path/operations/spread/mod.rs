@@ -10,17 +10,7 @@
 //! shards pass such a request on to it once all earlier puts of the connection have reached the
 //! parts (`tell`). No reply contains the id of a single part.
 //!
-//! | request | where it is carried out |
-//! |---|---|
-//! | put | on one part ([`Spreads`] chooses it), or on several (`put`) |
-//! | take | mostly on the own part, then on the others, then wherever messages arrive (`take`) |
-//! | ack, nack, extend | on the part in the partition that the lease's id contains |
-//! | stat, purge, pause, groups, remove, delete | on all parts, with one reply (`gather`) |
-//! | declare, alter | on all parts, and every shard is told (`make`) |
-//! | subscribe, credit, unsubscribe | on all parts, each with a share of the credit (`push`) |
-//! | browse | on one part after the other (`gather`) |
-//! | describe | on the first part |
-//! | rename | nowhere: it is refused |
+//! [`Route`](crate::path::routes::Route) says where each request is carried out.
 //!
 //! A put goes to the part on the shard of the connection. If there is none, the parts take turns.
 //! Some messages have a fixed part, which a hash determines: messages with a key if the queue keeps
@@ -36,7 +26,7 @@ mod push;
 mod put;
 mod take;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use ringway_protocol::name::part_of;
@@ -59,6 +49,8 @@ pub struct Spreads {
     queues: BTreeMap<QueueId, Rc<Spread>>,
     /// The id of the spread queue for each part except the first.
     wholes: BTreeMap<QueueId, QueueId>,
+    /// The queues of workflows. A workflow only reads the first part, so all puts go there.
+    pub of_workflows: BTreeSet<QueueId>,
     /// A counter for choosing the parts in turn.
     turn: usize,
     /// For each queue whose part on this shard is taken from, the last visit to another part.
@@ -101,8 +93,8 @@ pub enum Placing {
 impl Spreads {
     /// Creates a table without spread queues.
     pub fn new(partitions: Partitions) -> Self {
-        let (queues, wholes, turn, visits, visited) = Default::default();
-        Self { partitions, queues, wholes, turn, visits, visited }
+        let (queues, wholes, of_workflows, turn, visits, visited) = Default::default();
+        Self { partitions, queues, wholes, of_workflows, turn, visits, visited }
     }
 
     /// Returns the index of the part of a queue that is on this shard, or `None` if there is none.
@@ -186,6 +178,9 @@ impl Spreads {
     /// if the queue is not spread.
     pub fn place(&mut self, put: &Put<'_>, here: usize) -> Option<Result<Placing, Rejection>> {
         let spread = self.queues.get(&put.queue)?.clone();
+        if self.of_workflows.contains(&put.queue) {
+            return Some(Ok(Placing::Whole(put.queue)));
+        }
         let default = self.on(&spread, here).unwrap_or_else(|| self.turn() % spread.parts.len());
         Some(self.check_served(put.queue).and_then(|()| spread.place(put, default)))
     }

@@ -7,7 +7,6 @@ use ringway_workflows::{Size, tree_bytes};
 
 use super::notes::{NOTE_BYTES, Place};
 use super::{Awaited, Job, Jobs, Slot, TOGETHER_MAX, letters};
-use crate::containers::heap::Heap;
 use crate::log::cache::StoredRun;
 use crate::log::events::News;
 use crate::log::records::{NOTES, run_of};
@@ -34,7 +33,8 @@ impl Jobs {
         let trees = tree_bytes::<letters::Entry, ()>(self.letters.len())
             + tree_bytes::<u64, ()>(self.cancelling.len())
             + tree_bytes::<u128, Awaited>(self.awaited.len())
-            + self.followed.heap_bytes();
+            + tree_bytes::<(u128, u64), ()>(self.shadowed.len())
+            + tree_bytes::<u128, ()>(self.followed_orphans.as_ref().map_or(0, |it| it.len()));
         let notes = self.notes.open_size() + self.notes.history();
         self.table_bytes() + lists + trees + notes.heap + self.awaited_bytes
     }
