@@ -11,7 +11,7 @@ use crate::command::{Finished, without_settings};
 
 /// The documented bound. The queue alone needs more.
 const PRIVATE_KIB_MAX: u32 = 32 << 10;
-const BATCHES: usize = 1_500;
+const BATCHES: usize = 3_000;
 const BATCH_MESSAGES: usize = 1_000;
 
 /// Runs `ringway data`, for which the kernel refuses more private memory. Returns its document.
@@ -30,13 +30,11 @@ fn the_commands_manage_with_less_memory_than_one_queue_has() {
     let (data, copy, new) = (Data::new(), Data::new(), Data::new());
     let server = data.serve(&["--shards=1", "--partitions=1", "--spin=0s"]);
     let client = server.client();
-    let options = QueuePatch::new().with("level", "written").with("messages_max", 2_000_000);
+    let options = QueuePatch::new().with("level", "written").with("messages_max", 4_000_000);
     let (queue, mut batch) =
         (client.declare_with("q", &options).expect("made").0, Batch::default());
-    for number in 0..BATCH_MESSAGES as u64 {
-        let message = NewMessage::new("").delay(Duration::from_secs(10_000 + number));
-        batch.add(&message).expect("a valid message");
-    }
+    let message = NewMessage::new("").delay(Duration::from_secs(10_000));
+    (0..BATCH_MESSAGES).for_each(|_| batch.add(&message).expect("a valid message"));
     (0..BATCHES).for_each(|_| _ = client.put_batch(queue, &batch).expect("put"));
     let [from, to, repaired] = [&data, &copy, &new].map(|it| it.path().to_str().expect("plain"));
     let messages = BATCHES * BATCH_MESSAGES;
