@@ -32,7 +32,7 @@ while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
     hosts) SEEDS=$CLUSTERS tests simulation clusters_keep real_shards ;;
     sim) "$simulator" --seed "$SEED" --seeds "$SEEDS" ;;
     backlogs) "$simulator" --seed "$SEED" --seeds $((SEEDS / 4)) --backlog ;;
-    swarm | compare) "$simulator" --seed "$SEED" --seeds "$SEEDS" "--$1" ;;
+    swarm | compare | requests) "$simulator" --seed "$SEED" --seeds "$SEEDS" "--$1" ;;
     year) "$simulator" --seed "$SEED" --seeds 2 --year ;;
     long-planes) NIGHT=yes tests planes ;;
     long-hosts) (unset SEED SEEDS; NIGHT=yes tests simulation) ;;
@@ -40,6 +40,8 @@ while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
     consumers) BACKLOG_MB=${BACKLOG_MB:-50} tests program consumers:: --include-ignored ;;
     chaos) make chaos DURATION=1m ;;
     chaos-cluster) make chaos DURATION=1m ARGS="--hosts 3" ;;
+    chaos-requests) make chaos DURATION=1m ARGS=--requests
+        make chaos DURATION=1m ARGS="--requests --hosts 3" ;;
     fuzz) scripts/fuzz.sh ;;
     busy-*) (unset "${counts[@]}" SEEDS && scripts/busy.sh "${1#busy-}") ;;
     esac

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 export SEED=${SEED:-$(date +%s)}
 all=(kills cuts bits errors repairs stops loads idle loom model hosts sim backlogs chaos{,-cluster})
 all+=(swarm compare long-{planes,hosts,tests} consumers fuzz busy-test{,-slow,-others} busy-pytest)
-all+=(year)
+all+=(year requests chaos-requests)
 
 for name in "$@"; do
     [[ " ${all[*]} " == *" $name "* ]] && continue

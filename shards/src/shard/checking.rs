@@ -53,8 +53,8 @@ impl<W: World> Shard<W> {
         true
     }
 
-    /// Panics unless its stores equal those that a start would restore from the directory now, those
-    /// of a standby, and those of a further checkpoint. Returns false if some changes are not
+    /// Panics unless its stores equal those that a start would restore from the directory now,
+    /// those of a standby, and those of a further checkpoint. Returns false if some changes are not
     /// stored yet, so that nothing can be compared.
     pub fn check_replays(&self, archive: &Archive) -> bool {
         let stores = &self.performer.stores;

@@ -2,7 +2,9 @@
 //! memory and a small disk. They have to stay up and within their memory, start again after each
 //! fault, and let workers finish all work.
 
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use ringway_checker::chance::Chance;
 use ringway_checker::clients::{Found, Outside};
 use ringway_generator::{Generator, Scale, Stage, drain};
 use ringway_load::check::Sockets;
+use serde_json::Value;
 
 use crate::Settings;
 use crate::application::servers::Servers;
@@ -35,6 +38,8 @@ const CAP_MIB: u64 = 256;
 /// The longest load of a round. Short rounds try more seeds.
 const LOAD: Duration = Duration::from_secs(6);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
+
+const OPENAPI: &str = include_str!("../../../crates/gateway/src/http/openapi.json");
 
 type Checked<T = ()> = Result<T, String>;
 
@@ -82,6 +87,7 @@ impl Run<'_> {
         let (mut chance, addresses) = (Chance::new(!seed), self.servers.sockets());
         let mut generator = Generator::new(seed, Scale::Large, addresses.len());
         println!("            {:?}", generator.plan());
+        let queues = generator.plan().queues.clone();
         let [is_loading, may_drain] = [true, false].map(|it| Arc::new(AtomicBool::new(it)));
         let flags = [is_loading.clone(), may_drain.clone()];
         // The thread is left behind if a server fails.
@@ -100,6 +106,7 @@ impl Run<'_> {
         let fault = self.cause_fault(&mut chance)?;
         self.watch_for(load / 2)?;
         is_loading.store(false, Ordering::Relaxed);
+        self.read_pages(&queues)?;
         let command_mib = self.back_up()?;
         may_drain.store(true, Ordering::Relaxed);
         self.watch(|| clients.is_finished())?;
@@ -146,6 +153,25 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Requires an answer for each page of the HTTP interface, with each of these queues.
+    fn read_pages(&mut self, queues: &[&str]) -> Checked {
+        let described: Value = serde_json::from_str(OPENAPI).expect("it is JSON");
+        let paths = described["paths"].as_object().into_iter().flatten();
+        let paths = paths.filter(|(_, methods)| !methods["get"].is_null()).flat_map(|(path, _)| {
+            queues.iter().map(|queue| {
+                let path = path.replace("{queue}", &queue.replace('/', "%2F"));
+                path.replace("{workflow}", queue.trim_end_matches(".flow"))
+                    .replace("{instance}", "x1")
+            })
+        });
+        let (paths, address) = (BTreeSet::from_iter(paths), self.servers.sockets()[0]);
+        let reader = thread::spawn(move || {
+            paths.iter().try_for_each(|it| get(address, it).map_err(|why| format!("{it}: {why}")))
+        });
+        self.watch(|| reader.is_finished())?;
+        reader.join().map_err(|_| "the reader has panicked")?.map_err(|why| self.with_logs(&why))
+    }
+
     /// Makes a backup and checks it. Returns the most private memory of these two commands.
     fn back_up(&mut self) -> Checked<u64> {
         let (mut peak_mib, paths) = (0, [self.data.clone(), self.copy.clone()]);
@@ -170,6 +196,15 @@ impl Run<'_> {
         let logs = self.servers.processes().iter().map(Server::said);
         format!("{why}; the servers said:\n{}", String::from_iter(logs))
     }
+}
+
+/// Reads a page to its end. Any status is an answer.
+fn get(address: SocketAddr, path: &str) -> io::Result<()> {
+    let mut socket = TcpStream::connect(address)?;
+    socket.set_read_timeout(Some(Duration::from_secs(100)))?;
+    write!(socket, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
+    socket.read_exact(&mut [0; "HTTP/1.1 200".len()])?;
+    io::copy(&mut socket, &mut io::sink()).map(drop)
 }
 
 /// Returns 0 for a process that has just ended.

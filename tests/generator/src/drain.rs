@@ -10,9 +10,9 @@ use ringway_checker::clients::peer::{Arrival, Asked, Peer, Standing};
 use ringway_protocol::reply::QUEUE_COLUMNS;
 use ringway_protocol::request::{
     Browse, ChangeGroup, Finish, GroupFlags, GroupOperation, MessageState, Outcome, Put, Range,
-    Take, encode_remove,
+    Take, encode_remove, encode_settle,
 };
-use ringway_protocol::{GroupId, QueueId, Records, Reply, Request, record};
+use ringway_protocol::{Code, GroupId, Kind, QueueId, Records, Reply, Request, record};
 use serde_json::{Value, json};
 
 use crate::draw::{INNER, STEPS, describe_reply};
@@ -26,6 +26,10 @@ const PATIENCE_NS: u64 = 100_000_000_000;
 const REST_NS_MAX: u64 = 500_000_000;
 /// Messages that are due later than this are removed.
 const AWAITED_MS: u64 = 10_000;
+
+/// The refusals that end when there is room again.
+const PASSING: [Code; 5] =
+    [Code::ResourceExhausted, Code::Overloaded, Code::QueueFull, Code::Paused, Code::QuotaExceeded];
 
 type Checked<T = ()> = Result<T, String>;
 
@@ -215,9 +219,20 @@ impl Drain<'_> {
                 let (lease, range) = (delivery.lease, Range { first: index as u32, count: 1 });
                 Request::Finish(Finish { queue, lease, range, outcome }).encode(ids.0, ids.1, out);
             })?;
-            let is_settled = |it: &&Arrival| matches!(it.reply(), Reply::Settled(..));
-            let settled = replies.iter().filter(is_settled).count();
-            (finished, is_refused) = (finished + settled as u64, settled < replies.len());
+            for (first, reply) in (0..).zip(&replies) {
+                match reply.reply() {
+                    Reply::Refused { code, .. } if PASSING.contains(&code) => is_refused = true,
+                    // No later attempt could deliver this result, so the job is given up.
+                    Reply::Refused { .. } => {
+                        let (lease, ranges) =
+                            ((queue, delivery.lease), [Range { first, count: 1 }]);
+                        self.exchange(1, &mut |_, ids, out| {
+                            encode_settle(Kind::Ack, lease, &ranges, ids, out);
+                        })?;
+                    }
+                    _ => finished += 1,
+                }
+            }
         }
         Ok(finished)
     }
@@ -313,6 +328,7 @@ impl Drain<'_> {
                 stage.pass();
             }
         }
+        arrivals.sort_by_key(Arrival::request);
         for reply in arrivals.iter().map(Arrival::reply) {
             if self.generator.is_traced {
                 eprintln!("the drain gets {:.900}", describe_reply(&reply));

@@ -79,7 +79,8 @@ pub struct Plan {
     /// The weights of the operations in the two phases of the run, which alternate.
     phases: [Vec<(Operation, usize)>; 2],
     phase_requests: u64,
-    pub(crate) queues: Vec<&'static str>,
+    /// The names of the queues.
+    pub queues: Vec<&'static str>,
     /// The queues that get no consumer before the drain.
     pub(crate) neglected: Vec<&'static str>,
     pub(crate) options: Vec<&'static QueueOption>,

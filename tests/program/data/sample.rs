@@ -275,6 +275,33 @@ fn the_directories_of_all_versions_are_opened() {
 }
 
 /// The first checkpoint of this version takes the payloads from those of the old one.
+/// Version 0.2.0 wrote `tests/data/stranded`, and could not open it again. A job was cancelled
+/// after the deletion of the default group, and the queue of a workflow was spread.
+#[test]
+fn a_directory_that_0_2_0_could_not_open_is_whole() {
+    let data = Data::new();
+    copy(&sample(VERSION).with_file_name("stranded"), data.path());
+    crate::command::run(&["data", "check", data.path().to_str().expect("a plain path")]).well();
+    for round in 0..2 {
+        let server = data.serve(&["--shards", "2"]);
+        let (client, address) = (server.client(), ["--address", &server.address]);
+        let state = |id| client.queue("orders").job(id).expect("it is known").state;
+        assert_eq!(["order-1", "order-2"].map(state), [JobState::Cancelled, JobState::Waiting]);
+        // Each connection begins at the next shard, whose part would keep the start for ever.
+        for number in 0..4 {
+            let id = format!("late-{round}-{number}");
+            server.queue(&["put", "order.flow", "tea", "--id", &id]).well();
+        }
+        until("all instances have begun", || {
+            let listed = crate::command::run(&[&["flow", "ls", "order"], &address[..]].concat());
+            let listed = listed.well();
+            listed.contains("early") && listed.matches("late-").count() == 4 * (round + 1)
+        });
+        drop(server);
+        write_checkpoints(data.path());
+    }
+}
+
 #[test]
 fn the_directories_of_all_versions_are_converted() {
     for version in 1..=VERSION {

@@ -2,6 +2,7 @@
 
 mod commands;
 mod dead_letters;
+mod derived;
 mod grpc;
 mod interfaces;
 mod limits;

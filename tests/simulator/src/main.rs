@@ -1,10 +1,12 @@
 //! `ringway-sim`: runs seeds of the simulator and says what it found.
 
 use std::alloc::System;
+use std::collections::BTreeSet;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
 use clap::Parser;
+use ringway_generator::Operation;
 use ringway_shards::queue::trials::Reached;
 use ringway_shop::{Mistake, Year};
 use ringway_simulator::canary::Canary;
@@ -131,6 +133,7 @@ fn main() -> ExitCode {
     println!("commit {}, {}", output("git", &["rev-parse", "HEAD"]), output("uname", &["-sr"]));
     let started = Instant::now();
     let (mut events, mut messages, mut faults) = (0, 0, 0);
+    let mut unreached = BTreeSet::from_iter(Operation::all().filter(|_| arguments.requests));
     let (mut reached, mut has_failed) = (Reached::default(), false);
     for seed in seed..seed.saturating_add(seeds) {
         match run(seed, options) {
@@ -139,6 +142,7 @@ fn main() -> ExitCode {
                 messages += report.messages;
                 faults += report.completion_faults();
                 reached.add(&report.reached);
+                unreached = &unreached - &report.operations;
                 if seeds == 1 {
                     println!(
                         "hash {:x}, {} shards: {:#?}",
@@ -164,7 +168,10 @@ fn main() -> ExitCode {
         });
     }
     let seconds = started.elapsed().as_secs_f64();
-    print!("{}", reach::table(&reached));
+    match arguments.requests {
+        true => println!("never carried out: {unreached:?}"),
+        false => print!("{}", reach::table(&reached)),
+    }
     if has_failed || !gaps.is_empty() {
         gaps.iter().for_each(|gap| println!("{gap}"));
         println!("FAILED after {seconds:.1} s");

@@ -1,7 +1,7 @@
 //! One run: a seed decides everything, and the checker has the last word.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 
@@ -24,7 +24,7 @@ use ringway_checker::clients::queues::{self, QueuePlan, Scene};
 use ringway_checker::clients::relay::Relay;
 use ringway_checker::clients::uploads::Uploads;
 use ringway_checker::clients::workflows::Workflows;
-use ringway_generator::{Generator, Scale};
+use ringway_generator::{Generator, Operation, Scale};
 use ringway_protocol::Level;
 use ringway_shards::queue::partitions::Partitions;
 use ringway_shards::queue::trials::Reached;
@@ -124,6 +124,8 @@ pub struct Report {
     pub tally: BTreeMap<&'static str, u64>,
     /// How often each fast path ran in each state.
     pub reached: Reached,
+    /// The generated operations that were carried out at least once.
+    pub operations: BTreeSet<Operation>,
 }
 
 impl Report {
@@ -255,16 +257,12 @@ fn run_with(
     }
     let network = Rc::new(RefCell::new(network));
     let (started_ns, mut observed) = (network.borrow().now_ns(), Vec::new());
+    let mut generator = Generator::new(seed, Scale::Small, shards + 1);
     let play = || {
         let plans = plans(options, swarm, network.borrow().faults(), &mut chance);
         let mut scheduler = Scheduler::new(network.clone(), shards, plans, chance.fork(), cluster);
         if let Some(swarm) = swarm.filter(|_| options.requests) {
-            return generate(
-                scheduler,
-                Generator::new(seed, Scale::Small, shards + 1),
-                options,
-                swarm,
-            );
+            return generate(scheduler, &mut generator, options, swarm);
         }
         let account = add_clients(&mut scheduler, options, swarm, &mut chance);
         // Planted bugs and differences between paths have to show in what clients see.
@@ -288,8 +286,20 @@ fn run_with(
     let (hash, events) = (network.trace().hash(), network.trace().events());
     let (connections, messages) = ran.map_err(|it| Failure::new(seed, options, swarm, it, hash))?;
     let (simulated_ns, tally) = (network.now_ns() - started_ns, network.tally().clone());
-    let report =
-        Report { seed, hash, shards, simulated_ns, events, connections, messages, tally, reached };
+    let operations = generator.tally.iter().filter(|(_, [done, _])| *done > 0).map(|it| *it.0);
+    let operations = operations.collect();
+    let report = Report {
+        seed,
+        hash,
+        shards,
+        simulated_ns,
+        events,
+        connections,
+        messages,
+        tally,
+        reached,
+        operations,
+    };
     Ok((report, observed))
 }
 
@@ -358,14 +368,14 @@ fn conclude(
     let swept = settled.and_then(|()| scheduler.sweep());
     // Messages that no client has received are only lost if the queues are empty.
     let whole = swept.is_ok();
-    let freed = swept.and_then(|()| account.map_or(Ok(()), |_| scheduler.await_room()));
+    let freed = swept.and_then(|()| account.map_or(Ok(()), |_| scheduler.await_room(0)));
     judge(scheduler, freed, whole)
 }
 
 /// Runs generated requests and judges them.
 fn generate(
     mut scheduler: Scheduler,
-    mut generator: Generator,
+    generator: &mut Generator,
     options: Options,
     swarm: &Swarm,
 ) -> Result<(u64, u64), Vec<String>> {
@@ -373,9 +383,9 @@ fn generate(
         eprintln!("{swarm:?}\n{:?}", generator.plan());
     }
     (scheduler.shards.is_checked, generator.is_traced) = (true, options.trace);
-    scheduler.run_requests(&mut generator, options.steps / 2, swarm.judges_refusals);
+    scheduler.run_requests(generator, options.steps / 2, swarm.judges_refusals);
     scheduler.calm();
-    let drained = scheduler.drain(&mut generator);
+    let drained = scheduler.drain(generator);
     judge(scheduler, drained, true)
 }
 

@@ -207,9 +207,9 @@ impl ShardsUnderTest {
     }
 
     /// Whether puts are accepted, and the directory has little more than these queues need.
-    pub fn has_room(&self, queues: &[QueueId]) -> bool {
+    pub fn has_room(&self, queues: &[QueueId], slack_bytes: u64) -> bool {
         let files = 2 * self.shards.len() as u64 + FILES_KEPT;
-        let bytes_max = files * self.network.borrow().faults().storage.log_bytes;
+        let bytes_max = slack_bytes + files * self.network.borrow().faults().storage.log_bytes;
         let Storage::Data(data) = &self.storage else { return false };
         data.wasted_bytes(queues).is_some_and(|bytes| bytes <= bytes_max)
     }

@@ -306,6 +306,14 @@ fn real_shards_use_each_fast_path_after_a_failover() {
     assert!(gaps.is_empty(), "{gaps:#?}\n{}", reach::table(&reached));
 }
 
+#[test]
+fn real_shards_answer_any_request_through_failovers() {
+    for seed in crate::seeds(SEEDS) {
+        let options = Options { requests: true, ..Options::default() };
+        run_with(seed, seed % 2 == 0, options).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
 fn check_seeds(splits: bool, expected: &[&str]) {
     let (seeds, mut happened) = (crate::seeds(SEEDS), Counts::new());
     for seed in seeds.clone() {

@@ -18,8 +18,9 @@ const SHOWN_MAX: usize = 200;
 type Facts = BTreeSet<String>;
 
 impl Store {
-    /// Panics unless `replay` has the same state. If it has [taken over](Store::lead), this includes
-    /// the state that it has derived. The ends of leases may differ, since each start extends them.
+    /// Panics unless `replay` has the same state. If it has [taken over](Store::lead), this
+    /// includes the state that it has derived. The ends of leases may differ, since each start
+    /// extends them.
     pub fn check_replay(&self, replay: &Self, how: &str) {
         assert_eq!(self.queue_ids(), replay.queue_ids(), "a store has the queues of its log");
         let has_derived = !replay.segments.changes.follows;
@@ -31,6 +32,7 @@ impl Store {
                 let mut facts = definition(queue);
                 if has_messages {
                     store.list_stored(queue, &mut facts);
+                    list_history(queue, &mut facts);
                     has_derived.then(|| list_derived(queue, &mut facts));
                 }
                 facts
@@ -45,7 +47,8 @@ impl Store {
         }
     }
 
-    /// Returns the state of all queues, without their counters and timers.
+    /// Returns the state of all queues, without their counters, and without the history that any
+    /// request may let them forget.
     pub fn facts(&self) -> Facts {
         let mut all = Facts::new();
         for queue in self.catalog.iter() {
@@ -59,32 +62,9 @@ impl Store {
 
     fn list_stored(&self, queue: &Queue, facts: &mut Facts) {
         self.list_messages(queue, facts);
-        let (mut packed, mut borders) = (Vec::new(), BTreeSet::new());
-        let mut add = |change: &Change<'_>| {
-            match change {
-                // Each store drops the long payloads of parts at its own time.
-                Change::Instance { id, part, .. } | Change::OutlinedPart { id, part, .. } => {
-                    facts.insert(format!("{id} has {part}"));
-                }
-                // Each store also cuts rows and records into changes in its own way.
-                Change::InstancesPacked { rows, .. } => packed.extend_from_slice(rows),
-                Change::OutlinedHistory { kind, position, length, .. } => {
-                    let ends = [*position, position + u64::from(*length)].map(|it| (*kind, it));
-                    borders = &borders ^ &BTreeSet::from(ends);
-                }
-                _ => facts.extend([text_of(change)]),
-            }
-            Ok::<_, Infallible>(())
-        };
-        let Ok(()) = self.write_workflow(queue.id.slot() as u32, &mut add);
-        let Ok(()) = queue.known_jobs().map_or(Ok(()), |it| it.notes.write(queue.id, &mut add));
-        facts.extend([format!("packed {}", packed.escape_ascii()), format!("history {borders:?}")]);
-        let Some(jobs) = queue.known_jobs() else { return };
-        let outcomes =
-            jobs.latest_first(None).map(|it| format!("{:?} {:?}", jobs[it], jobs.label(it)));
-        facts.extend(outcomes);
-        let order = jobs.tracked().enumerate();
-        facts.extend(order.map(|(at, slot)| format!("outcome {at} is {}", jobs[slot].id)));
+        let mut changes = Changes::default();
+        let Ok(()) = self.write_workflow(queue.id.slot() as u32, |it| changes.add(it, facts));
+        facts.insert(format!("instances {changes:?}"));
     }
 
     fn list_messages(&self, queue: &Queue, facts: &mut Facts) {
@@ -112,7 +92,7 @@ impl Store {
                 let state = format!("{:?}", lease.id);
                 lease.unsettled_pieces(segments).for_each(|piece| add(&state, piece));
             }
-            for delayed in group.delayed.iter() {
+            if let Some(delayed) = &group.delayed {
                 for (piece, _) in delayed.from(0) {
                     add(
                         &format!("delayed {:?}", delayed.dead_letter_reason(piece.sequence)),
@@ -130,6 +110,42 @@ impl Store {
             }
         }
     }
+}
+
+/// Turns changes into facts. Each store cuts rows and records into changes in its own way, so these
+/// are joined.
+#[derive(Default, Debug)]
+struct Changes {
+    packed: Vec<u8>,
+    borders: BTreeSet<u64>,
+}
+
+impl Changes {
+    fn add(&mut self, change: &Change<'_>, facts: &mut Facts) -> Result<(), Infallible> {
+        match *change {
+            // Each store drops the long payloads of parts at its own time.
+            Change::Instance { id, part, .. } | Change::OutlinedPart { id, part, .. } => {
+                facts.insert(format!("{id} has {part}"));
+            }
+            Change::InstancesPacked { rows, .. } => self.packed.extend_from_slice(rows),
+            Change::OutlinedHistory { position, length, .. } => {
+                self.borders = &self.borders ^ &[position, position + u64::from(length)].into();
+            }
+            _ => _ = facts.insert(format!("{change:?}")),
+        }
+        Ok(())
+    }
+}
+
+/// Adds the outcomes of jobs, and their notes.
+fn list_history(queue: &Queue, facts: &mut Facts) {
+    let Some(jobs) = queue.known_jobs() else { return };
+    let mut changes = Changes::default();
+    let Ok(()) = jobs.notes.write(queue.id, |it| changes.add(it, facts));
+    facts.extend(changes.borders.iter().map(|it| format!("notes begin or end at {it}")));
+    facts.extend(jobs.latest_first(None).map(|it| format!("{:?} {:?}", jobs[it], jobs.label(it))));
+    let order = jobs.tracked().enumerate();
+    facts.extend(order.map(|(at, slot)| format!("outcome {at} is {}", jobs[slot].id)));
 }
 
 /// Adds the state that no change records, as far as clients can see it.
@@ -155,22 +171,18 @@ fn definition(queue: &Queue) -> Facts {
     // The changes begin with the time of the last use, which is not recorded.
     time_at(queue.used_ns / 1_000_000).encode(&mut time);
     let limits = queue.features().map(|it| it.limits()).unwrap_or_default();
-    let moves = queue.known_featured().filter(|it| !it.moves.tasks.is_empty());
     let mut facts = Facts::from([
         changes[time.len()..].escape_ascii().to_string(),
         queue.settings_json(),
         format!("{limits:?}"),
-        moves.map(|it| it.moves.to_json()).unwrap_or_default(),
+        format!("{:?}", queue.trail().cloned().unwrap_or_default()),
     ]);
-    for control in queue.control.iter() {
-        let Ok(()) = control.schedules.write(0, |change| {
-            facts.insert(text_of(change));
-            Ok::<_, Infallible>(())
-        });
+    // A move records its place only when it has moved something, and a start looks again from
+    // there.
+    let tasks = queue.known_featured().into_iter().flat_map(|it| &it.moves.tasks);
+    facts.extend(tasks.map(|it| format!("{:?} {}", (&it.listed, it.own_state), it.plan.is_some())));
+    if let Some(control) = &queue.control {
+        let Ok(()) = control.schedules.write(0, |it| Changes::default().add(it, &mut facts));
     }
     facts
-}
-
-fn text_of(change: &Change<'_>) -> String {
-    format!("{change:?}")
 }

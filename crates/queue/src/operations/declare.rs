@@ -234,8 +234,8 @@ impl Store {
         check_spread(&name, 0, queue.options.spread)
             .map_err(|why| Rejection { code: Code::Conflict, ..why })?;
         if has_no_jobs(&name) && self.definition_of(id)?.has_features() {
-            let sentence = "the queues of dead letters and of workflows have no limits or job control: \
-                            switch these off first";
+            let sentence = "the queues of dead letters and of workflows have no limits or job \
+                            control: switch these off first";
             return Err(Rejection::new(Code::Conflict, sentence));
         }
         if name.as_str().ends_with(ringway_workflows::SUFFIX)

@@ -117,7 +117,7 @@ impl Store {
             }
             queue.write_features(|change| writer.add(change))?;
             if let Some(control) = &queue.control {
-                control.write(queue.id.slot() as u32, |change| writer.add(change))?;
+                control.write(queue.id.slot() as u32, self.time(), |change| writer.add(change))?;
             }
         }
         let Now { ns, wall_ms } = self.segments.changes.now;

@@ -397,14 +397,17 @@ fn pass(
 }
 
 impl Control {
-    /// Passes the stored state on as changes of the queue in this slot.
+    /// Passes the stored state on as changes of the queue in this slot. Pauses that are over are
+    /// left out, since the store that serves has dropped them and counts no room for them.
     pub fn write<E>(
         &self,
         queue: u32,
+        now: Now,
         mut write: impl FnMut(&Change<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         for (group, limiter) in (0..).zip(&self.limiters) {
-            for (tenant, due_ns) in limiter.iter().flat_map(|limiter| limiter.paces()) {
+            let paces = limiter.iter().flat_map(|limiter| limiter.paces());
+            for (tenant, due_ns) in paces.filter(|(_, due_ns)| *due_ns > now.ns) {
                 write(&Change::Paced { queue, group, tenant, due_ns })?;
             }
         }

@@ -66,10 +66,10 @@ impl Scheduler {
     }
 
     /// Runs the calm world until the directory has little more than the messages that are kept.
-    pub fn await_room(&mut self) -> Result<(), String> {
+    pub fn await_room(&mut self, slack_bytes: u64) -> Result<(), String> {
         let queues = self.shards.queues();
         self.shards.directory().into_iter().for_each(|it| it.keep_real_pauses());
-        self.settle("room returns", ROOM_NS, |this| this.shards.has_room(&queues))
+        self.settle("room returns", ROOM_NS, |this| this.shards.has_room(&queues, slack_bytes))
     }
 
     /// Disconnects all clients, sometimes after the plane has stopped. Runs until all is complete.

@@ -13,9 +13,13 @@ const JUMPS: [(u32, usize); 2] = [(100, 30_000_000), (1_500, 1_500_000_000)];
 /// A request whose refusal is judged takes the place of so many steps.
 const STEPS_PER_JUDGED_REQUEST: u64 = 20;
 
+/// The logs that may stay in a directory without queues, since they are not worth a checkpoint.
+const SLACK_BYTES: u64 = 1 << 20;
+
 impl Scheduler {
-    /// Lets the generator send requests for so many steps. With `judges_refusals`, the plane finishes
-    /// each request before the next one, and a refused one must leave all queues as they were.
+    /// Lets the generator send requests for so many steps. With `judges_refusals`, the plane
+    /// finishes each request before the next one, and a refused one must leave all queues as they
+    /// were.
     pub(crate) fn run_requests(
         &mut self,
         generator: &mut Generator,
@@ -71,7 +75,7 @@ impl Scheduler {
         self.network.borrow_mut().count_many("generated requests carried out", done);
         self.network.borrow_mut().count_many("generated requests refused", refused);
         self.shards.check_replays();
-        if self.shards.directory().is_some() { self.await_room() } else { Ok(()) }
+        if self.shards.directory().is_some() { self.await_room(SLACK_BYTES) } else { Ok(()) }
     }
 }
 

@@ -4,6 +4,7 @@
 mod canaries;
 #[path = "../../../common/night.rs"]
 mod night;
+mod requests;
 mod rows;
 mod rules;
 mod seeds;

@@ -2,12 +2,12 @@
 //! standby and a start all follow one rule:
 //!
 //! Each message with an id that the oldest group needs is an unfinished job, unless it is the dead
-//! letter of another queue, or its id is taken. An outcome takes an id, and so does a later message.
-//! Such a *shadowed* message becomes the job when the id is free again.
+//! letter of another queue, or its id is taken. An outcome takes an id, and so does a later
+//! message. Such a *shadowed* message becomes the job when the id is free again.
 //!
 //! Messages are shadowed after the oldest group was deleted, since the next one may still need
-//! earlier jobs. In a standby it also happens between two changes: an outcome can precede the end of
-//! its message, and a put precedes the change that forgets the earlier job with its id.
+//! earlier jobs. In a standby it also happens between two changes: an outcome can precede the end
+//! of its message, and a put precedes the change that forgets the earlier job with its id.
 
 use std::collections::BTreeSet;
 
