@@ -7,6 +7,7 @@
 //! shard dispatches them as if the connection had sent them, and passes the replies to the future.
 //! So a gateway reaches a queue without knowing its shard, and the data plane does not know HTTP.
 
+mod held;
 mod owner;
 mod requests;
 mod session;
@@ -21,11 +22,13 @@ use ringway_protocol::{BlobId, Code, LeaseId, QueueId, Rejection};
 
 use crate::executor::{Handle, Task};
 use crate::limits::{GATEWAY_ALONE_AFTER_NS, GATEWAY_ALONE_NS, GATEWAY_NS};
+use crate::queue::Headroom;
 use crate::queue::partitions::Partitions;
 use crate::stats::ShardStats;
 use crate::users::Gate;
 use crate::world::Now;
 
+pub use self::held::{Listing, Unsent};
 pub use self::owner::SessionOwner;
 pub(crate) use self::requests::Frames;
 pub use self::requests::{OwnedReply, PendingReply, Refusal};
@@ -135,6 +138,9 @@ pub(crate) struct Shared {
     /// The number of this shard.
     shard: usize,
     partitions: Partitions,
+    headroom: Arc<Headroom>,
+    /// The bytes that the exports and listings of this shard hold.
+    listings_bytes: Cell<usize>,
     /// Lets clients in.
     gate: Rc<Gate>,
     /// The counters of all shards.
@@ -188,7 +194,7 @@ impl Sessions {
     /// Creates the state of a shard without a gateway. `stats` contains the counters of all shards.
     pub fn new(
         (shard, connections_max): (usize, usize),
-        partitions: Partitions,
+        (partitions, headroom): (Partitions, Arc<Headroom>),
         (gate, stats): (Rc<Gate>, Arc<[ShardStats]>),
         executor: &Handle,
     ) -> Self {
@@ -197,6 +203,7 @@ impl Sessions {
             shard,
             connections_max,
             partitions,
+            headroom,
             gate,
             stats,
             executor,

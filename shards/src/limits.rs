@@ -189,6 +189,20 @@ pub const OUTBOUND_BYTES_MAX: usize = 8 << 20;
 /// Bytes of unsent replies at which reading continues. Half of the limit keeps a slow reader from
 /// switching back and forth.
 pub const OUTBOUND_BYTES_RESUME: usize = OUTBOUND_BYTES_MAX / 2;
+/// The limit for unsent replies of a connection while those of all have used up their share.
+pub const OUTBOUND_BYTES_MIN: usize = 16 << 10;
+/// Bytes that count for a page of a listing, or a reply that waits for the disk, until it is there.
+pub(crate) const LONG_REPLY_BYTES: usize = FRAME_BYTES_MAX / 2;
+/// The share of unread replies, as a fraction of the memory budget.
+pub const UNREAD_DIVISOR: u64 = 16;
+/// The least bytes of that share on each shard.
+pub const UNREAD_BYTES_MIN: usize = 2 << 20;
+/// Nanoseconds without progress after which a reader is closed, if memory is short and that share
+/// is used up. Other clients may wait for as long.
+pub const UNREAD_NS: u64 = 500_000_000;
+/// Bytes that the exports and listings of a shard may hold however short memory is, since operators
+/// need them most then.
+pub const LISTINGS_BYTES_MIN: usize = 4 << 20;
 /// Bytes of replies that the waiting takes of one connection may need together.
 pub const WAIT_BYTES_MAX: usize = 8 << 20;
 /// Runs of at least this many bytes are sent from their segment instead of being copied.
@@ -321,8 +335,6 @@ pub(crate) const RELEASED_BYTES_MIN: u64 = 1 << 20;
 pub(crate) const QUIET_NS: u64 = 20_000_000_000;
 /// Bytes of traffic in that time up to which a shard is quiet.
 pub(crate) const QUIET_BYTES_MAX: u64 = 256 << 10;
-/// Usage in percent of the memory budget at which all puts are refused.
-pub const SHED_PUTS_PERCENT: u64 = 90;
 /// Usage in percent of the memory budget at which new connections are refused.
 pub const SHED_CONNECTIONS_PERCENT: u64 = 95;
 /// How far usage has to fall below each of these limits, in percent, before the requests are

@@ -21,6 +21,7 @@ mod retiring;
 mod sessions;
 mod storing;
 mod transport;
+mod unread;
 mod withdrawing;
 
 use std::collections::VecDeque;
@@ -169,6 +170,7 @@ pub struct Shard<W: World> {
     pub(crate) turns: Turns,
     growth: Growth,
     counted: memory::Counted,
+    unread: unread::Unread,
     work: usize,
 }
 
@@ -202,13 +204,14 @@ impl<W: World> Shard<W> {
         let mut stores = Stores::new(config.partitions, config.shard, config.of_stores());
         stores.iter_mut().for_each(|store| store.set_message_bytes_max(config.message_bytes_max));
         config.quotas.iter().for_each(|quotas| stores.set_quotas(quotas));
+        stores.set_headroom(config.budget.headroom());
         let executor = Executor::new();
         let Reception { token, users, audit, .. } = &config.reception;
         let gate = Rc::new(Gate::new(token, users.clone(), audit.clone()));
         let shared = (gate.clone(), stats.clone());
         let sessions = Sessions::new(
             (config.shard, config.connections_max),
-            config.partitions,
+            (config.partitions, config.budget.headroom().clone()),
             shared,
             executor.handle(),
         );
@@ -254,6 +257,7 @@ impl<W: World> Shard<W> {
             turns: Turns::new(),
             growth: Growth::default(),
             counted: memory::Counted::default(),
+            unread: unread::Unread::default(),
             work: 0,
             config,
         };
@@ -375,8 +379,9 @@ impl<W: World> Shard<W> {
     }
 
     /// Retries connections that stalled because a ring to another shard was full, because publishes
-    /// had reached their limit for one turn, because the name of a queue was not known, or because
-    /// their queue needed new pages. Also passes on those whose greetings ask for another shard.
+    /// had reached their limit for one turn, because the name of a queue was not known, because
+    /// their queue needed new pages, or because replies had no room. Also passes on those whose
+    /// greetings ask for another shard.
     fn resume(&mut self) {
         self.operations.end_turn();
         for _ in 0..self.stalled.len() {
@@ -392,9 +397,18 @@ impl<W: World> Shard<W> {
                 Some(Stall::Name(queue)) if self.performer.gate.awaits_name(queue) => {
                     self.stalled.push_back(slot);
                 }
+                Some(Stall::Replies { .. }) if self.performer.lacks_reply_room => {
+                    self.stalled.push_back(slot);
+                }
                 Some(Stall::Moving(shard)) => self.move_to(slot, shard),
                 Some(Stall::Pages) if self.waits_for_pages() => self.stalled.push_back(slot),
-                Some(Stall::Handoff(_) | Stall::Scattered | Stall::Name(_) | Stall::Pages) => {
+                Some(
+                    Stall::Handoff(_)
+                    | Stall::Scattered
+                    | Stall::Name(_)
+                    | Stall::Pages
+                    | Stall::Replies { .. },
+                ) => {
                     self.worked(1);
                     self.serve_kept(slot);
                 }

@@ -7,13 +7,14 @@
 //! always served.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::limits::{
     MEMORY_LOOK_NS, RELEASE_NS, SHED_AGAIN_PERCENT, SHED_CONNECTIONS_PERCENT, SHED_GROWTH_PERCENT,
     SHED_NS_MIN, SHED_PUTS_PERCENT,
 };
+use crate::queue::Headroom;
 
 /// What is refused. Each step includes the steps before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -53,13 +54,15 @@ impl Shed {
 /// reading too old reads the usage again.
 #[derive(Debug)]
 pub struct Budget {
-    bytes: AtomicU64,
+    headroom: Arc<Headroom>,
     used: AtomicU64,
     /// The bytes that the next checkpoint will need.
     reserved: AtomicU64,
     /// The memory with which the queues of all shards detect repeated puts.
     dedup: AtomicU64,
     shed: AtomicU8,
+    /// The number of shards that have no room for further replies.
+    without_reply_room: AtomicUsize,
     look_at_ns: AtomicU64,
     /// The current step lasts at least until then, so that repeated peaks count as one.
     stays_until_ns: AtomicU64,
@@ -86,9 +89,11 @@ impl Budget {
     /// A budget of so many bytes, at least 1.
     pub fn new(bytes: u64) -> Self {
         let (used, reserved, shed, look_at_ns, stays_until_ns, release_at_ns) = Default::default();
-        let bytes = AtomicU64::new(bytes.max(1));
+        let headroom = Arc::new(Headroom::default());
+        headroom.set_bytes(bytes.max(1));
         Self {
-            bytes,
+            headroom,
+            without_reply_room: AtomicUsize::new(0),
             used,
             dedup: AtomicU64::new(0),
             reserved,
@@ -102,12 +107,17 @@ impl Budget {
 
     /// Changes the budget to so many bytes, at least 1. Shards notice this at their next reading.
     pub fn set_bytes(&self, bytes: u64) {
-        self.bytes.store(bytes.max(1), Ordering::Relaxed);
+        self.headroom.set_bytes(bytes.max(1));
     }
 
     /// Bytes that the plane may use.
     pub fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
+        self.headroom.bytes()
+    }
+
+    /// Returns the memory that is left, from which large requests claim their bytes.
+    pub fn headroom(&self) -> &Arc<Headroom> {
+        &self.headroom
     }
 
     /// Bytes that the plane used at the last reading.
@@ -115,9 +125,9 @@ impl Budget {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// The same, together with the bytes that the next checkpoint will need.
+    /// The same, together with the bytes that indexes and the next checkpoint will need.
     pub fn used_or_reserved(&self) -> u64 {
-        self.used() + self.reserved.load(Ordering::Relaxed)
+        self.used() + self.headroom.promised() + self.reserved.load(Ordering::Relaxed)
     }
 
     /// Changes the part of these bytes that one shard has reserved.
@@ -148,6 +158,15 @@ impl Budget {
         self.dedup.fetch_add(more, Ordering::Relaxed).wrapping_add(more)
     }
 
+    /// Notes whether one shard lacks room for replies. Returns true if any shard does.
+    pub(crate) fn note_reply_room(&self, own: &mut bool, lacks_room: bool) -> bool {
+        let more = usize::from(lacks_room).wrapping_sub(std::mem::replace(own, lacks_room).into());
+        if more != 0 {
+            self.without_reply_room.fetch_add(more, Ordering::Relaxed);
+        }
+        self.without_reply_room.load(Ordering::Relaxed) > 0
+    }
+
     /// The current step.
     #[inline]
     pub fn shed(&self) -> Shed {
@@ -173,12 +192,17 @@ impl Budget {
     pub(crate) fn note(&self, used: u64, now_ns: u64) -> bool {
         self.look_at_ns.store(now_ns + MEMORY_LOOK_NS, Ordering::Relaxed);
         self.used.store(used, Ordering::Relaxed);
-        let [percent, with_reserve] =
-            [used, self.used_or_reserved()].map(|it| it.saturating_mul(100) / self.bytes());
-        // Only the largest queues pay for the reserve, since it is theirs.
+        self.headroom.set_used(used);
         let before = self.shed();
-        let shed = before.next(percent).max(before.next(with_reserve).min(Shed::Growth));
-        let percent = if shed == Shed::Growth { with_reserve } else { percent };
+        let step = |bytes: u64, last: Shed| {
+            let percent = bytes.saturating_mul(100) / self.bytes();
+            (before.next(percent).min(last), percent)
+        };
+        // Promised memory holds back only puts. Only the largest queues pay for the reserve, since
+        // it is theirs.
+        let (shed, percent) = step(used, Shed::Connections)
+            .max(step(used + self.headroom.promised(), Shed::Puts))
+            .max(step(self.used_or_reserved(), Shed::Growth));
         if shed == before || (shed < before && now_ns < self.stays_until_ns.load(Ordering::Relaxed))
         {
             return false;

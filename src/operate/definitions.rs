@@ -6,7 +6,7 @@ use clap::Args;
 use ringway_client::{Code, Error};
 use ringway_command::remedy::failure;
 use ringway_command::text::several;
-use ringway_operator::definitions;
+use ringway_operator::definitions::{self, Export, Pieces};
 use ringway_shell::{SessionArguments, in_session};
 use serde_json::json;
 
@@ -52,11 +52,11 @@ pub struct ApplyArguments {
 pub fn export(ExportArguments { prefix, session }: ExportArguments) -> Outcome {
     in_session(session, |session| {
         session.check_complete()?;
-        let file = finish(definitions::export(
-            &Remote(&session.client),
-            &prefix.unwrap_or_default(),
-            usize::MAX,
-        ))?;
+        let (server, mut file) = (&Remote(&session.client), String::new());
+        let mut export = finish(Export::begin(server, &prefix.unwrap_or_default(), usize::MAX))?;
+        while let Some(piece) = finish(export.next(server))? {
+            file += &piece;
+        }
         if file.is_empty() {
             ringway_command::remark!(
                 "no queue was exported: there is none, or this user has no permission for any"

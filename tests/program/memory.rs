@@ -1,5 +1,8 @@
 //! A server that is short of memory: it refuses in steps, serves takes, and is never killed.
 
+mod indexes;
+mod replies;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -39,6 +42,23 @@ fn empty(client: &Client, queue: QueueId, mut messages: usize) {
         client.ack(&taken, &[taken.all()]).expect("acknowledgements are always served");
         messages -= taken.count() as usize;
     }
+}
+
+/// Returns the most private memory that a server has had.
+fn peak_bytes(server: &Server) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("it runs");
+    let kib = |name| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("a line");
+        line.trim_end_matches("kB").trim().parse::<u64>().expect("a number")
+    };
+    (kib("VmHWM:") - kib("RssFile:")) << 10
+}
+
+/// Checks a server with `--memory 64MiB` against the allowance that docs/settings.md names.
+fn assert_within_budget(server: &Server, client: &Client) {
+    let shards = client.stat_plane().expect("served").len() as u64;
+    let mib = peak_bytes(server) >> 20;
+    assert!(mib <= 64 + 16 + 16 * shards, "{mib} MiB");
 }
 
 /// Asks until the answer is no refusal for want of memory.
@@ -137,13 +157,8 @@ fn slow_senders_stay_within_the_memory() {
             client.ping().expect("others are served");
         }
         empty(&client, queue, 1);
-        let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("it runs");
-        let kib = |name| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("a line");
-            line.trim_end_matches("kB").trim().parse::<u64>().expect("a number")
-        };
         // The peers have sent 257 MiB.
-        assert!(kib("VmHWM:") - kib("RssFile:") < 100 << 10, "{status}");
+        assert_within_budget(&server, &client);
     }
 }
 

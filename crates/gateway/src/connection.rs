@@ -126,7 +126,9 @@ impl Acceptor for Server {
                     let (queues, activity) = (queues.clone(), activity.clone());
                     activity.begin();
                     async move {
-                        let response = respond(queues, request).await;
+                        let session = queues.session.clone();
+                        let mut response = respond(queues, request).await;
+                        response.body_mut().count_for(session);
                         activity.end();
                         Ok::<_, Infallible>(response)
                     }

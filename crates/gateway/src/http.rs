@@ -157,7 +157,7 @@ async fn answer(
         Route::Metrics => {
             let wanted = metrics::Wanted::of(head.uri.query().unwrap_or_default())?;
             // hyper moves this future about: what is large in it is better moved once.
-            Ok(Box::pin(metrics::respond(queues, &wanted)).await)
+            Ok(Box::pin(metrics::respond(&queues.for_listing(), &wanted)).await)
         }
         Route::Find(name) if !queues.exists(&name).await? => Err(misplaced(&name)),
         Route::Declare(name) | Route::Find(name) => {
@@ -175,7 +175,7 @@ async fn answer(
         }
         Route::Operate(action) => {
             let query = head.uri.query().unwrap_or_default();
-            Box::pin(operating::respond(queues, action, query, &body)).await
+            Box::pin(operating::respond(&queues.for_listing(), action, query, &body)).await
         }
         Route::Cluster(change) => Box::pin(cluster::respond(queues, change, &body)).await,
         Route::Act(name, action) => act(queues, (&name, action), head, &body).await,

@@ -43,7 +43,7 @@ use ringway_protocol::{
     Attribute, Code, GroupId, Header, Kind, QueueId, QueueName, QueueOptions, Rejection, Reply,
     Request, Split, frame, record,
 };
-use ringway_shards::gateway::{PendingReply, Refusal, Session, TOO_FAST};
+use ringway_shards::gateway::{Listing, PendingReply, Refusal, Session, TOO_FAST};
 use ringway_shards::tracing::TRACE_PARENT;
 use ringway_shards::users::is_same;
 use std::borrow::Cow;
@@ -136,6 +136,8 @@ pub struct Queues {
     connection: Rc<Connection>,
     /// The trace that the request belongs to, if any.
     trace: Option<Rc<Trace>>,
+    /// The memory in which the request collects pages, if it does.
+    listing: Option<Rc<RefCell<Listing>>>,
 }
 
 /// Headers of W3C Trace Context, by their names. Messages of the request get them, too.
@@ -191,7 +193,12 @@ impl Queues {
         let incoming = Rc::new(Budget::within(&shard.incoming_bytes));
         let (outgoing, waiting, accepted, signer) = Default::default();
         let connection = Connection { shard, incoming, outgoing, waiting, accepted, signer };
-        Self { session, connection: Rc::new(connection), trace: None }
+        Self { session, connection: Rc::new(connection), trace: None, listing: None }
+    }
+
+    /// Returns these queues for a request that [claims](ringway_operator::Server::hold) memory.
+    pub fn for_listing(&self) -> Self {
+        Self { listing: Some(Rc::new(Listing::new(&self.session).into())), ..self.clone() }
     }
 
     /// Returns an error if a load balancer should send new work elsewhere.

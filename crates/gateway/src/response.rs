@@ -6,7 +6,9 @@ use futures_util::{Stream, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use http_body::{Frame, SizeHint};
 use ringway_shards::executor::Sleep;
-use ringway_shards::gateway::OwnedReply;
+use ringway_shards::gateway::{OwnedReply, Session, Unsent};
+use ringway_shards::limits::SMALL_REQUEST_BYTES;
+use send_wrapper::SendWrapper;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -39,6 +41,26 @@ pub struct Body {
     /// When the client does not wait any more.
     deadline: Option<Sleep>,
     _owed: Option<Owed>,
+    /// The connection for which the following pieces count.
+    session: Option<Session>,
+}
+
+/// Bytes that count for their connection until hyper has dropped the last part of them.
+struct Counted {
+    bytes: Bytes,
+    _unsent: SendWrapper<Unsent>,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+fn counted(bytes: Bytes, session: Option<&Session>) -> Bytes {
+    let Some(session) = session.filter(|_| bytes.len() > SMALL_REQUEST_BYTES) else { return bytes };
+    let unsent = SendWrapper::new(Unsent::new(session, bytes.len()));
+    Bytes::from_owner(Counted { bytes, _unsent: unsent })
 }
 
 impl Body {
@@ -53,6 +75,17 @@ impl Body {
             Ok(source.next().await?.map(|piece| (piece, source)))
         });
         Self { following: Some(Box::pin(following)), left: length, ..Self::default() }
+    }
+
+    /// Lets a body of unknown length begin with these bytes.
+    pub fn after(self, start: impl Into<Bytes>) -> Self {
+        Self { written: start.into(), ..self }
+    }
+
+    /// Counts its bytes among the unread replies of a connection.
+    pub fn count_for(&mut self, session: Session) {
+        self.written = counted(std::mem::take(&mut self.written), Some(&session));
+        self.session = self.following.is_some().then_some(session);
     }
 
     /// Keeps what its bytes were written from, until the client has had room for them.
@@ -112,7 +145,7 @@ impl http_body::Body for Body {
                 Poll::Pending => return Poll::Pending,
             };
             match piece {
-                Ok(Some(piece)) => this.written = piece,
+                Ok(Some(piece)) => this.written = counted(piece, this.session.as_ref()),
                 end => {
                     this.following = None;
                     status = end.map(drop);

@@ -1,7 +1,7 @@
 //! Lists connections with the messages that they hold, and closes one.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use ringway_jobs::survey::{Close, Connected, Consuming, Listed, id_of};
 use ringway_jobs::words::Ask;
@@ -9,10 +9,13 @@ use ringway_protocol::Code;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{Server, read_new};
+use crate::{ITEM_BYTES, Server, read_new};
 
 /// The consumers that are listed for one connection: those that hold most.
 const CONSUMERS_MAX: usize = 20;
+
+/// The figures of the consumers of one connection, by their queue and group.
+type Consumers = BTreeMap<(String, String), Consumer>;
 
 #[derive(Debug, Serialize)]
 pub struct Connection {
@@ -26,7 +29,7 @@ pub struct Connection {
     pub consumers: Vec<Consumer>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Consumer {
     pub queue: String,
     pub group: String,
@@ -56,42 +59,68 @@ pub struct Connections {
 }
 
 pub async fn list<S: Server>(server: &S, wanted: &Wanted) -> Result<Connections, S::Error> {
-    let open: Vec<Connected> = all(server, Ask::Connections).await?;
-    let mut by_peer = HashMap::new();
-    for (index, Connected { peer: (shard, own), operations, .. }) in open.iter().enumerate() {
-        by_peer.extend(operations.iter().chain([own]).map(|peer| ((*shard, *peer), index)));
-    }
-    let by_hash = HashMap::<_, _>::from_iter(open.iter().map(|it| it.hash).zip(0..));
-    let (mut connections, mut held_by_none) =
-        (Vec::from_iter(open.into_iter().map(Connection::of)), 0);
-    let mut consumers: Vec<Consuming> = all(server, Ask::Consumers).await?;
-    consumers.sort_by(|a, b| (&a.queue, &a.group).cmp(&(&b.queue, &b.group)));
-    for one in consumers.into_iter().filter(|it| ["", &it.queue].contains(&&*wanted.queue)) {
-        let index: Option<&usize> = one.peer.map_or(by_hash.get(&one.hash), |it| by_peer.get(&it));
-        match index {
-            Some(index) => connections[*index].add(one),
+    let (mut connections, mut by_peer, mut by_hash) = (Vec::new(), HashMap::new(), HashMap::new());
+    visit(server, Ask::Connections, |open: Connected| {
+        let (index, (shard, own)) = (connections.len(), open.peer);
+        by_peer.extend(open.operations.iter().chain([&own]).map(|peer| ((shard, *peer), index)));
+        by_hash.insert(open.hash, index);
+        let bytes = 4 * ITEM_BYTES + open.client.len() + ITEM_BYTES / 2 * open.operations.len();
+        connections.push((Connection::of(open), Consumers::new()));
+        bytes
+    })
+    .await?;
+    let mut held_by_none = 0;
+    visit(server, Ask::Consumers, |one: Consuming| {
+        match one.peer.map_or(by_hash.get(&one.hash), |it| by_peer.get(&it)) {
+            _ if !["", &one.queue].contains(&&*wanted.queue) => {}
+            Some(index) => return add(&mut connections[*index], one),
             None => held_by_none += one.held,
         }
-    }
-    connections.retain(|it| {
+        0
+    })
+    .await?;
+    connections.retain(|(it, consumers)| {
         [&it.address, &it.user, &it.client].iter().any(|text| text.contains(&wanted.search))
-            && (wanted.queue.is_empty() || !it.consumers.is_empty())
+            && (wanted.queue.is_empty() || !consumers.is_empty())
     });
-    connections.sort_by_key(|it| (Reverse(it.held), it.consumers.is_empty()));
+    connections.sort_by_key(|(it, consumers)| (Reverse(it.held), consumers.is_empty()));
     let total = connections.len();
-    let mut connections =
-        Vec::from_iter(connections.into_iter().skip(wanted.skip).take(wanted.limit));
-    for connection in &mut connections {
-        connection.consumers.sort_by_key(|consumer| Reverse(consumer.held));
-        connection.consumers.truncate(CONSUMERS_MAX);
-    }
-    Ok(Connections { connections, total, held_by_none })
+    let listed = connections.into_iter().skip(wanted.skip).take(wanted.limit);
+    let connections = listed.map(|(connection, consumers)| {
+        let named =
+            consumers.into_iter().map(|((queue, group), it)| Consumer { queue, group, ..it });
+        let mut consumers = Vec::from_iter(named);
+        consumers.sort_by_key(|consumer| Reverse(consumer.held));
+        consumers.truncate(CONSUMERS_MAX);
+        Connection { consumers, ..connection }
+    });
+    Ok(Connections { connections: connections.collect(), total, held_by_none })
+}
+
+/// Adds a consumer to its connection, and returns the bytes that this needs.
+fn add((connection, consumers): &mut (Connection, Consumers), one: Consuming) -> usize {
+    let Consuming { queue, group, held, subscriptions, waiting_takes, .. } = one;
+    let (bytes, before) = (3 * ITEM_BYTES + queue.len() + group.len(), consumers.len());
+    let sum = consumers.entry((queue, group)).or_default();
+    connection.held += held;
+    sum.held += held;
+    sum.subscriptions += subscriptions;
+    sum.waiting_takes += waiting_takes;
+    // The first entry of a tree allocates room for several.
+    bytes * (consumers.len() - before) * if before == 0 { 4 } else { 1 }
 }
 
 /// Closes the connection from an address.
 pub async fn close<S: Server>(server: &S, address: &str) -> Result<(), S::Error> {
-    let open: Vec<Connected> = all(server, Ask::Connections).await?;
-    let Some(found) = open.into_iter().find(|it| it.address == address) else {
+    let mut found = None;
+    visit(server, Ask::Connections, |open: Connected| {
+        if open.address == address {
+            found.get_or_insert(open);
+        }
+        0
+    })
+    .await?;
+    let Some(found) = found else {
         let sentence =
             "no connection has this address: give it with its port, as the list shows it";
         return Err(S::refusal(Code::Conflict, sentence.into()));
@@ -100,17 +129,19 @@ pub async fn close<S: Server>(server: &S, address: &str) -> Result<(), S::Error>
     read_new(server, id_of(found.partition), &Ask::Close(close)).await
 }
 
-async fn all<S: Server, T: DeserializeOwned>(
+/// Passes all items of a list to `keep`, which returns the bytes that it keeps of each.
+async fn visit<S: Server, T: DeserializeOwned>(
     server: &S,
     ask: fn(u32) -> Ask,
-) -> Result<Vec<T>, S::Error> {
-    let (mut items, mut next) = (Vec::new(), Some((0, 0)));
+    mut keep: impl FnMut(T) -> usize,
+) -> Result<(), S::Error> {
+    let mut next = Some((0, 0));
     while let Some((partition, position)) = next {
         let page: Listed<T> = read_new(server, id_of(partition), &ask(position)).await?;
-        items.extend(page.items);
+        server.hold(page.items.into_iter().map(&mut keep).sum())?;
         next = page.next;
     }
-    Ok(items)
+    Ok(())
 }
 
 impl Connection {
@@ -126,23 +157,6 @@ impl Connection {
             shard: peer.0,
             held: 0,
             consumers: Vec::new(),
-        }
-    }
-
-    fn add(
-        &mut self,
-        Consuming { queue, group, held, subscriptions, waiting_takes, .. }: Consuming,
-    ) {
-        self.held += held;
-        match self.consumers.last_mut().filter(|it| (&it.queue, &it.group) == (&queue, &group)) {
-            Some(same) => {
-                same.held += held;
-                same.subscriptions += subscriptions;
-                same.waiting_takes += waiting_takes;
-            }
-            None => {
-                self.consumers.push(Consumer { queue, group, held, subscriptions, waiting_takes })
-            }
         }
     }
 }

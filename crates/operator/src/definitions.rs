@@ -3,14 +3,17 @@
 //! Applying creates and changes what the file names, and deletes nothing that existed before. All
 //! changes are planned first, so a mistake in the file changes nothing.
 
+mod export;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringway_jobs::Recurrence;
 use ringway_jobs::definition::{Definition, Patch, Value};
 use ringway_jobs::queues::{self, CREATED, MODIFIED, Settings};
-use ringway_jobs::words::{Ask, Attributes, Defined, FullRule, FullSchedule, List, Page, Rule};
+use ringway_jobs::words::{
+    Ask, Attributes, Defined, FullRule, FullSchedule, List, Page, Rule, to_json,
+};
 use ringway_protocol::limits::LIST_ENTRIES_MAX;
-use ringway_protocol::name::is_internal;
 use ringway_protocol::pattern::Pattern;
 use ringway_protocol::request::{Binding, ChangeGroup, GroupFlags, GroupOperation, Start};
 use ringway_protocol::{Code, QueueId, QueueName, Reply, Request};
@@ -18,12 +21,19 @@ use ringway_workflows::{SUFFIX, words as flows};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use crate::{Administered, Server, control, queues_with, workflow};
+pub use self::export::{Document, Export, Pieces};
+use crate::{Administered, ITEM_BYTES, Server, control, queues_with, workflow};
 
 /// The group that a new queue has.
 const DEFAULT_GROUP: &str = "default";
 
-#[derive(Default, Serialize, Deserialize)]
+/// The memory that a parsed file and its changes need for each of its bytes.
+const PARSED_PER_BYTE: usize = 32;
+
+/// The patterns of some queues.
+type Bindings = BTreeMap<QueueId, BTreeSet<String>>;
+
+#[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct File {
     queues: BTreeMap<String, Queue>,
@@ -31,7 +41,7 @@ struct File {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Queue {
+struct Queue {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     bindings: BTreeSet<String>,
     workflow: Option<String>,
@@ -94,47 +104,30 @@ enum Step {
     Sqs(Sqs),
 }
 
-/// Returns the file for the queues with a prefix, unless there are more than `most`.
-pub async fn export<S: Server>(server: &S, prefix: &str, most: usize) -> Result<String, S::Error> {
-    let (all, mut bindings) = (queues_with(server, prefix).await?, bindings(server).await?);
-    if all.len() > most {
-        let sentence =
-            format!("there are over {most} queues: give a prefix, or run `ringway export`");
-        return Err(S::refusal(Code::TooLarge, sentence));
-    }
-    let mut text = String::new();
-    for (name, id) in all.into_iter().filter(|(name, _)| !is_internal(name)) {
-        let mut queue = match read(server, &name, id, &mut bindings).await {
-            Err(error) if S::code_of(&error) == Some(Code::NoSuchQueue) => continue,
-            queue => queue?,
-        };
-        if !queue.schedules.is_empty() {
-            // This refuses a user from whom their payloads were hidden.
-            let IgnoredAny = control(server, id, &Ask::Watch {}).await?;
-        }
-        // A cluster needs no word for this, and a single server would refuse it.
-        let is_usual = queue.options.get("level") == Some(&Value::from("replicated"));
-        queue.options = queue.options.only(|option| option.name != "level" || !is_usual);
-        text += &toml::to_string(&File { queues: [(name, queue)].into() })
-            .expect("TOML has all its types");
-        text.push('\n');
-    }
-    Ok(text)
-}
-
 /// Returns the changes that a file would make, in their order.
 pub async fn plan<S: Server>(server: &S, text: &str) -> Result<Vec<Change>, S::Error> {
     let wrong = |sentence| S::refusal(Code::InvalidOption, sentence);
+    server.hold(PARSED_PER_BYTE * text.len())?;
     let file: File = toml::from_str(text).map_err(|why| {
         let before = why.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         wrong(format!("line {}: {}", 1 + before.matches('\n').count(), why.message()))
     })?;
     let has_bindings = file.queues.values().any(|queue| !queue.bindings.is_empty());
-    let mut bindings = if has_bindings { bindings(server).await? } else { BTreeMap::new() };
-    let (existing, mut changes) = (queues_with(server, "").await?, Vec::new());
+    let existing = queues_with(server, "", |name| file.queues.contains_key(name)).await?;
+    let mut bindings = match has_bindings {
+        true => bindings(server, existing.values().copied()).await?,
+        false => Bindings::new(),
+    };
+    let mut changes = Vec::new();
     for (name, wanted) in file.queues {
         let present = match existing.get(&name) {
-            Some(id) => Some(read(server, &name, *id, &mut bindings).await?),
+            Some(id) => {
+                let queue = read(server, &name, *id, &mut bindings).await?;
+                Some(Queue {
+                    schedules: Schedules::of(*id).named_in(server, &wanted).await?,
+                    ..queue
+                })
+            }
             None => None,
         };
         let steps = wanted
@@ -198,32 +191,40 @@ async fn of_sqs<S: Server>(server: &S, queue: QueueId) -> Result<queues::Definit
     control(server, queue, &Ask::Queue(queues::Ask::Definition {})).await
 }
 
-/// Returns the patterns of all queues.
-pub async fn bindings<S: Server>(
+/// Returns the patterns of these queues.
+async fn bindings<S: Server>(
     server: &S,
-) -> Result<BTreeMap<QueueId, BTreeSet<String>>, S::Error> {
-    let (mut all, mut cursor) = (BTreeMap::<_, BTreeSet<_>>::new(), 0);
+    queues: impl IntoIterator<Item = QueueId>,
+) -> Result<Bindings, S::Error> {
+    let mut all = Bindings::from_iter(queues.into_iter().map(|id| (id, BTreeSet::new())));
+    let mut cursor = 0;
     loop {
+        let mut bytes = 0;
         let read = |reply: Reply<'_>| {
             let Reply::Bindings(page) = reply else { return None };
-            page.iter().for_each(|it| {
-                _ = all.entry(it.queue).or_default().insert(it.pattern.as_str().into())
-            });
+            for Binding { queue, pattern } in page.iter() {
+                if let Some(patterns) = all.get_mut(&queue) {
+                    // Writing a pattern copies it twice.
+                    bytes += ITEM_BYTES + 3 * pattern.as_str().len();
+                    patterns.insert(pattern.as_str().into());
+                }
+            }
             Some(page.next_cursor)
         };
         cursor = server.ask(Request::Bindings { cursor, limit: LIST_ENTRIES_MAX }, read).await?;
+        server.hold(bytes)?;
         if cursor == 0 {
             return Ok(all);
         }
     }
 }
 
-/// Returns the definition of one queue.
-pub async fn read<S: Server>(
+/// Returns the definition of one queue, without its schedules.
+async fn read<S: Server>(
     server: &S,
     name: &str,
     id: QueueId,
-    bindings: &mut BTreeMap<QueueId, BTreeSet<String>>,
+    bindings: &mut Bindings,
 ) -> Result<Queue, S::Error> {
     let Defined { options, .. } = control(server, id, &Ask::Options {}).await?;
     let groups = |reply: Reply<'_>| {
@@ -244,12 +245,6 @@ pub async fn read<S: Server>(
     // SQS does not serve spread queues.
     if !matches!(queue.options.get("spread"), Some(Value::Number(2..))) {
         queue.sqs = Sqs::of(of_sqs(server, id).await?.settings);
-    }
-    let mut list = Some(List::default());
-    while let Some(next) = list {
-        let page: Page = control(server, id, &Ask::Schedules(next)).await?;
-        queue.schedules.extend(page.schedules.into_iter().map(Schedule::of));
-        list = page.next.map(|next| List { after: Some(next.after), name: None });
     }
     if name.ends_with(SUFFIX) {
         let first = flows::Ask::List(flows::List { limit: 1, ..flows::List::default() });
@@ -272,6 +267,51 @@ pub async fn read<S: Server>(
         }
     }
     Ok(queue)
+}
+
+/// The schedules of a queue that are left to read.
+struct Schedules {
+    queue: QueueId,
+    list: Option<List>,
+}
+
+impl Schedules {
+    fn of(queue: QueueId) -> Self {
+        Self { queue, list: Some(List::default()) }
+    }
+
+    /// Returns the next page that is not empty.
+    async fn next<S: Server>(
+        &mut self,
+        server: &S,
+    ) -> Result<Option<BTreeMap<String, Schedule>>, S::Error> {
+        while let Some(list) = self.list.take() {
+            let page: Page = control(server, self.queue, &Ask::Schedules(list)).await?;
+            self.list = page.next.map(|next| List { after: Some(next.after), name: None });
+            if !page.schedules.is_empty() {
+                return Ok(Some(page.schedules.into_iter().map(Schedule::of).collect()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns those that a definition names.
+    async fn named_in<S: Server>(
+        mut self,
+        server: &S,
+        wanted: &Queue,
+    ) -> Result<BTreeMap<String, Schedule>, S::Error> {
+        let mut named = BTreeMap::new();
+        while !wanted.schedules.is_empty()
+            && let Some(mut page) = self.next(server).await?
+        {
+            page.retain(|name, _| wanted.schedules.contains_key(name));
+            // A change of a schedule repeats its payload.
+            server.hold(2 * to_json(&page).len())?;
+            named.extend(page);
+        }
+        Ok(named)
+    }
 }
 
 impl Queue {

@@ -10,7 +10,7 @@ use ringway_protocol::request::HeaderFilter;
 use ringway_protocol::{Code, QueueId};
 use serde::{Deserialize, Serialize};
 
-use crate::{Administered, Server, control, queues_with, read_new};
+use crate::{Administered, ITEM_BYTES, Server, control, queues_with, read_new};
 
 /// The groups that are told apart, and those that are listed.
 const GROUPS_MAX: usize = 10_000;
@@ -55,8 +55,12 @@ pub async fn list<S: Server>(
         all.letters.extend(page.letters.into_iter().take(most - all.letters.len()));
         for mut group in page.groups {
             all.total += group.count;
-            group.count += groups.remove(&group.id).map_or(0, |earlier| earlier.count);
+            let earlier = groups.remove(&group.id);
+            group.count += earlier.as_ref().map_or(0, |earlier| earlier.count);
             if groups.len() < GROUPS_MAX {
+                let texts = [&group.task, &group.kind, &group.last_error].map(String::len);
+                let bytes = 3 * ITEM_BYTES + texts.iter().sum::<usize>();
+                server.hold(if earlier.is_none() { bytes } else { 0 })?;
                 groups.insert(group.id.clone(), group);
             }
         }
@@ -99,6 +103,7 @@ pub async fn delete<S: Administered>(
     while chosen.group.is_some()
         && let Some(page) = pages.next(server).await?
     {
+        server.hold(2 * size_of::<u64>() * page.letters.len())?;
         sequences.extend(page.letters.iter().filter_map(|it| it.sequence.parse::<u64>().ok()));
     }
     let mut count = 0;
@@ -123,7 +128,8 @@ impl Selection {
 
 /// Returns the queue that has the dead letters of a queue. That can be the queue itself.
 async fn letters_of<S: Server>(server: &S, queue: &str) -> Result<(String, QueueId), S::Error> {
-    let mut found = queues_with(server, queue).await?;
+    let is_wanted = |name: &str| ["", DEAD_LETTER_SUFFIX].contains(&&name[queue.len()..]);
+    let mut found = queues_with(server, queue, is_wanted).await?;
     let own = found.remove_entry(queue);
     let letters = found.remove_entry(&format!("{queue}{DEAD_LETTER_SUFFIX}"));
     // Letters that cannot move on stay here.

@@ -19,6 +19,9 @@ use ringway_protocol::{Code, QueueId, Reply, Request};
 use ringway_workflows::words as flows;
 use serde::de::DeserializeOwned;
 
+/// The bytes that an item of a listing needs beside its texts.
+const ITEM_BYTES: usize = 128;
+
 /// A server, as one user reaches it.
 #[allow(async_fn_in_trait, reason = "its futures stay on their thread")]
 pub trait Server {
@@ -30,6 +33,10 @@ pub trait Server {
         request: Request<'_>,
         read: impl FnOnce(Reply<'_>) -> Option<T>,
     ) -> Result<T, Self::Error>;
+    /// Claims memory that a task keeps until its end. Only a task within the server has a limit.
+    fn hold(&self, _bytes: usize) -> Result<(), Self::Error> {
+        Ok(())
+    }
     fn refusal(code: Code, sentence: String) -> Self::Error;
     fn code_of(error: &Self::Error) -> Option<Code>;
 }
@@ -85,20 +92,26 @@ fn document<T: DeserializeOwned>(reply: Reply<'_>) -> Option<T> {
     from_json(json).ok()
 }
 
-/// Returns the queues with a prefix. Unlike opening, this creates none.
+/// Returns the wanted queues among those with a prefix. Unlike opening, this creates none.
 async fn queues_with<S: Server>(
     server: &S,
     prefix: &str,
+    mut is_wanted: impl FnMut(&str) -> bool,
 ) -> Result<BTreeMap<String, QueueId>, S::Error> {
     let (mut all, mut cursor) = (BTreeMap::new(), 0);
     loop {
+        let mut bytes = 0;
         let read = |reply: Reply<'_>| {
             let Reply::Page { next_cursor, entries } = reply else { return None };
-            all.extend(entries.iter().map(|entry| (entry.name.to_owned(), entry.queue)));
+            for entry in entries.iter().filter(|entry| is_wanted(entry.name)) {
+                bytes += ITEM_BYTES + entry.name.len();
+                all.insert(entry.name.to_owned(), entry.queue);
+            }
             Some(next_cursor)
         };
         cursor =
             server.ask(Request::List { cursor, limit: LIST_ENTRIES_MAX, prefix }, read).await?;
+        server.hold(bytes)?;
         if cursor == 0 {
             return Ok(all);
         }

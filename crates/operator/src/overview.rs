@@ -10,7 +10,7 @@ use ringway_jobs::words::Ask;
 use ringway_protocol::Code;
 use serde::Serialize;
 
-use crate::{Server, queues_with, read_new};
+use crate::{ITEM_BYTES, Server, queues_with, read_new};
 
 /// What needs attention.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -134,6 +134,7 @@ async fn walk<S: Server>(server: &S, wanted: &Survey) -> Result<Overview, S::Err
             (page.next, all.queues.last().filter(|_| is_cut).map(|it| it.rank.clone()));
     }
     let Surveyed { entries, causes, queues, totals, sections, .. } = all;
+    server.hold(queues.iter().map(|queue| ITEM_BYTES + 2 * queue.name.len()).sum())?;
     let next = before.filter(|_| is_cut && totals.queues > most as u64);
     Ok(Overview {
         status: Status::of(entries, causes, wanted.entries),
@@ -145,8 +146,7 @@ async fn walk<S: Server>(server: &S, wanted: &Survey) -> Result<Overview, S::Err
 }
 
 async fn of_earlier_version<S: Server>(server: &S, wanted: &Survey) -> Result<Overview, S::Error> {
-    let mut all = queues_with(server, &wanted.prefix).await?;
-    all.retain(|name, _| name.contains(&wanted.search));
+    let all = queues_with(server, &wanted.prefix, |name| name.contains(&wanted.search)).await?;
     let totals = Totals { queues: all.len() as u64, ..Totals::default() };
     let queues = all.into_iter().take(wanted.queues as usize).map(|(name, id)| Ranked {
         rank: Rank(0, 0, String::new(), 0),

@@ -145,14 +145,15 @@ kinds! {
     /// Make, change or remove a group of consumers.
     Group = 20, Queue, [Administer], false,
         [NoSuchQueue, Conflict, InvalidName, InvalidOption, Unsupported, ResourceExhausted,
-         NoSuchGroup];
+         NoSuchGroup, Overloaded];
     /// The groups of a queue with their figures.
     Groups = 21, Queue, [], true, [NoSuchQueue, InvalidOption, ResourceExhausted];
     /// Look at messages without taking them.
     Browse = 22, Queue, [Take], true,
         [NoSuchQueue, InvalidOption, ResourceExhausted, NoSuchGroup];
     /// Remove messages by their sequences.
-    Remove = 23, Queue, [Administer], true, [NoSuchQueue, InvalidOption, ResourceExhausted];
+    Remove = 23, Queue, [Administer], true,
+        [NoSuchQueue, InvalidOption, ResourceExhausted, Overloaded];
     /// Move messages from one queue to another.
     Move = 24, Queues, [Administer], false,
         [NoSuchQueue, InvalidOption, Draining, ResourceExhausted, NoSuchGroup, Overloaded];
@@ -163,10 +164,10 @@ kinds! {
          Overloaded];
     /// Give a queue what is published under names that match a pattern.
     Bind = 27, Queues, [Administer], true,
-        [NoSuchQueue, InvalidName, InvalidOption, ResourceExhausted];
+        [NoSuchQueue, InvalidName, InvalidOption, ResourceExhausted, Overloaded];
     /// Take a pattern back.
     Unbind = 28, Queues, [Administer], true,
-        [NoSuchQueue, InvalidName, InvalidOption, ResourceExhausted];
+        [NoSuchQueue, InvalidName, InvalidOption, ResourceExhausted, Overloaded];
     /// A page of the plane's bindings.
     Bindings = 29, Server, [Operate], true, [InvalidOption];
     /// Put a batch to every queue with a matching binding.

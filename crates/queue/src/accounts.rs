@@ -70,7 +70,8 @@ impl Store {
         let jobs = queue.known_jobs().map_or(0, |jobs| jobs.history_heap_bytes());
         let flow = self.workflows.all.get(&(id.slot() as u32));
         let history = jobs + flow.map_or(0, |it| it.workflow.history_heap_bytes());
-        Ok(held + (own.bytes + messages + leases).memory.saturating_sub(history as u64))
+        let tables = (own.bytes + messages + leases).memory.saturating_sub(history as u64);
+        Ok(held + tables + own.promised_bytes)
     }
 
     /// Returns the number of unfinished messages that a new one with this priority would follow.
@@ -196,6 +197,7 @@ impl Store {
             self.catalog.counted.replace(old, new);
             self.renew_gauges(slot, self.segments.changes.now);
         }
+        self.segments.spender.promise(self.catalog.counted.promised_bytes);
         counted
     }
 }

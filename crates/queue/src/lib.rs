@@ -45,6 +45,7 @@ pub use self::jobs::tracking::Report;
 pub use self::log::blobs::NO_SUCH_BLOB;
 pub use self::log::dead_letter::QUEUE_HEADER;
 pub use self::log::events::Sleep;
+pub use self::log::headroom::{Claim, Headroom};
 pub use self::log::notices::{Condemned, Notice, Posting};
 pub use self::log::{cache, journal};
 pub use self::operations::answers::{Answer, Asked};

@@ -54,6 +54,23 @@ pub const PENDING_ERRORS_BYTES_MIN: usize = 64 << 10;
 pub const RETRY_RESERVE_MAX: usize = 16_384;
 /// Messages that each group may lease or delay even if other groups have used that reserve.
 pub const RETRY_RESERVE_MIN: usize = 64;
+/// Usage in percent of the memory budget that a new group may reach. It is above the first step of
+/// load shedding, at which caches and buffers shrink.
+pub const GROUPS_PERCENT: u64 = 85;
+/// Usage in percent of the memory budget at which all puts are refused.
+pub const SHED_PUTS_PERCENT: u64 = 90;
+/// Usage in percent of the memory budget at which the indexes of keys and tenants stop growing.
+pub const INDEXES_PERCENT: u64 = 95;
+/// Messages of each priority that a group may index even then, so that its consumers continue.
+pub const INDEXED_MIN: u32 = 256;
+/// Waiting takes, and subscriptions, that a shard may have even then.
+pub const WAITS_SPARED: usize = 4_096;
+/// Bytes of indexes from which on a put claims them. So does each put with keys or tenants in a
+/// queue with [`CLAIMING_GROUPS_MIN`] groups. Other puts write no memory that shards share.
+pub(crate) const LARGE_CLAIM_BYTES: u64 = 256 << 10;
+pub(crate) const CLAIMING_GROUPS_MIN: usize = 8;
+/// Bytes by which the indexes of a store grow before it tells the other shards.
+pub(crate) const UNREPORTED_BYTES_MAX: u64 = 32 << 10;
 /// Moves into one queue whose last round it recognizes after a crash.
 pub const ARRIVALS_MAX: usize = 8;
 /// Nanoseconds for which the end of an awaited job is kept for waits that have missed it.

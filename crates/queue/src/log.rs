@@ -20,6 +20,7 @@ pub(crate) mod cursor;
 pub(crate) mod dead_letter;
 pub(crate) mod events;
 pub(crate) mod failure_kind;
+pub(crate) mod headroom;
 pub(crate) mod job_ends;
 pub mod journal;
 mod kept;

@@ -13,6 +13,7 @@ pub(crate) mod gauges;
 pub(crate) mod groups;
 pub(crate) mod handlers;
 pub(crate) mod held;
+pub(crate) mod indexes;
 pub(crate) mod kept;
 pub(crate) mod keys;
 pub(crate) mod leases;

@@ -19,6 +19,8 @@ mod accounting;
 mod bundle;
 pub(crate) mod shared;
 
+use std::sync::Arc;
+
 use ringway_protocol::{QueueId, Rejection};
 
 use self::accounting::Accounting;
@@ -28,6 +30,7 @@ use self::shared::{Shared, SpareBuffers};
 use crate::clock::Now;
 use crate::limits::FREED_PIECES_MAX;
 use crate::log::cache::{Cache, WindowId};
+use crate::log::headroom::Headroom;
 use crate::log::journal::Journal;
 use crate::operations::answers::Answer;
 use crate::operations::take::Taken;
@@ -211,6 +214,12 @@ impl Stores {
         if self.stores[0].set_retry_room(room) {
             self.stores.iter_mut().for_each(|store| store.rationed.groups.clear());
         }
+    }
+
+    /// Limits the indexes of all queues by the memory that the plane has left.
+    pub fn set_headroom(&mut self, headroom: &Arc<Headroom>) {
+        self.shared.headroom = Some(headroom.clone());
+        self.iter_mut().for_each(|store| store.segments.spender.join(Some(headroom)));
     }
 
     /// Applies the quotas of the plane to all queues.

@@ -148,7 +148,19 @@ impl SessionOwner {
         }
     }
 
-    /// Drops those bytes, for a connection that is closed.
+    /// Returns the bytes of the responses that wait for the peer, and are not being sent yet.
+    #[inline]
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.0.unsent.get() + self.0.bytes.borrow().written.len()
+    }
+
+    /// Returns the bytes of the replies from which the future has yet to make responses.
+    #[inline]
+    pub(crate) fn replied_bytes(&self) -> usize {
+        self.0.requests.borrow().replied_bytes
+    }
+
+    /// Drops the unread bytes, for a connection that is closed.
     pub(crate) fn drop_unread(&self) {
         let mut bytes = self.0.bytes.borrow_mut();
         (bytes.read, bytes.received) = (0, Vec::new());

@@ -76,6 +76,8 @@ pub(crate) struct Requests {
     pub asked: Frames,
     /// Bytes of replies that were dropped since the shard last handled this session.
     pub released: usize,
+    /// Bytes of the replies that their futures have not got yet.
+    pub replied_bytes: usize,
     /// Bytes of refusals that were made here, and do not count as owed to the connection yet.
     pub unowed: usize,
     /// Why all requests are refused, once the session has ended.
@@ -102,6 +104,7 @@ impl Requests {
         if let Some(why) = refusal.or((self.is_parting && queue.0 != 0).then_some(PARTING)) {
             let frame = refusal_of(stream, number, why);
             self.unowed += frame.len();
+            self.replied_bytes += frame.len();
             self.slots[index(number)] = Slot::Replied(QueueId(0), frame);
             return Ok(number);
         }
@@ -137,10 +140,12 @@ impl Requests {
                 let refusal = refusal_of(header.stream, header.request, why);
                 let length = refusal.len();
                 *slot = Slot::Replied(QueueId(0), refusal);
+                self.replied_bytes += length;
                 length
             }
             Slot::Waiting(queue, waker) => {
                 *slot = Slot::Replied(queue, frame.to_vec());
+                self.replied_bytes += frame.len();
                 waker.into_iter().for_each(Waker::wake);
                 frame.len()
             }
@@ -209,6 +214,7 @@ impl Requests {
         match std::mem::replace(slot, Slot::Free) {
             Slot::Replied(queue, frame) => {
                 self.free.push(number);
+                self.replied_bytes -= frame.len();
                 Poll::Ready(Ok((queue, frame)))
             }
             Slot::Refused(queue, why) => {
@@ -255,6 +261,7 @@ impl Requests {
             Slot::Replied(queue, frame) => {
                 self.free.push(number);
                 self.released += frame.len();
+                self.replied_bytes -= frame.len();
                 discard(queue, &frame, shared);
             }
             Slot::Free | Slot::Abandoned(_) => unreachable!("only its future ends a request"),

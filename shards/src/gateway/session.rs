@@ -66,6 +66,8 @@ pub(super) struct State {
     pub requests: RefCell<Requests>,
     /// The lease in the last response, until the peer sends more.
     pub last_delivery: Cell<Option<(QueueId, LeaseId)>>,
+    /// The bytes of the responses that are not written yet.
+    pub unsent: Cell<usize>,
     /// The number of receives of SQS so far.
     receives: Cell<u16>,
     pub agent: std::cell::OnceCell<Box<str>>,
@@ -153,6 +155,7 @@ impl Session {
         let (logins, called, bytes, lent, requests, last_delivery, receives) = Default::default();
         let state = State {
             agent: Default::default(),
+            unsent: Cell::new(0),
             peer,
             shared,
             turned_away,

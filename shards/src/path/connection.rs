@@ -20,7 +20,10 @@ use super::operations::holds::Holds;
 use super::perform::DRAINING;
 use crate::encryption::{Certificates, Encryption};
 use crate::gateway::SessionOwner;
-use crate::limits::{OUTBOUND_BYTES_MAX, OUTBOUND_BYTES_RESUME, REQUESTS_IN_FLIGHT_MAX};
+use crate::limits::{
+    LONG_REPLY_BYTES, OUTBOUND_BYTES_MAX, OUTBOUND_BYTES_RESUME, PARKED_WEIGHT,
+    REQUESTS_IN_FLIGHT_MAX,
+};
 use crate::origin::{Identity, Interface, UserId};
 use crate::queue::TokenBucket;
 use crate::users::{Gate, Grant, Seat, Trail};
@@ -82,6 +85,11 @@ pub enum Stall {
     Name(QueueId),
     /// Its puts have used up the pages that the shard had prepared.
     Pages,
+    /// Its reply can be long, and the unread replies of the shard have filled the memory.
+    Replies {
+        /// Whether it asks for messages.
+        consumes: bool,
+    },
     /// Its greeting asks for the shard with this number, which gets the connection as soon as no
     /// operation refers to it.
     Moving(usize),
@@ -124,6 +132,8 @@ pub struct Connection<S> {
     /// Bytes of replies that are being sent, wait for their commit, or were not read by the session
     /// yet.
     pub owed: usize,
+    /// Its part in the unread replies of the shard.
+    pub(crate) unread: Unread,
     /// The state of the sends.
     pub sending: Sending,
     /// The number of its requests that wait on this shard: takes, held puts and purges.
@@ -175,6 +185,18 @@ pub struct Connection<S> {
     pub(crate) encryption: Option<Box<Encryption>>,
 }
 
+/// The replies of a connection, as its shard has last counted them.
+#[derive(Debug)]
+pub(crate) struct Unread {
+    pub bytes: usize,
+    pub coming_bytes: usize,
+    /// The long replies that it awaits from other shards or from the disk, without a promise.
+    pub long_replies: u16,
+    /// When its bytes were last few, or have become fewer.
+    pub since_ns: u64,
+    bytes_max: u32,
+}
+
 /// A connection on its way to the shard for which its greeting asks.
 #[derive(Debug)]
 pub struct Moved<S> {
@@ -206,6 +228,13 @@ impl<S> Connection<S> {
             outbox_position: 0,
             held: VecDeque::new(),
             owed: 0,
+            unread: Unread {
+                bytes: 0,
+                coming_bytes: 0,
+                long_replies: 0,
+                since_ns: 0,
+                bytes_max: OUTBOUND_BYTES_MAX as u32,
+            },
             sending: Sending::Idle,
             waiting: 0,
             elsewhere: 0,
@@ -246,8 +275,8 @@ impl<S> Connection<S> {
     #[inline]
     pub fn must_wait(&self) -> Option<Stall> {
         let limit = match self.stall {
-            Some(Stall::Outbound) => OUTBOUND_BYTES_RESUME,
-            _ => OUTBOUND_BYTES_MAX,
+            Some(Stall::Outbound) => self.outbound_bytes_resume(),
+            _ => self.outbound_bytes_max(),
         };
         if self.owed + self.outbox.len() >= limit {
             Some(Stall::Outbound)
@@ -256,6 +285,26 @@ impl<S> Connection<S> {
         } else {
             None
         }
+    }
+
+    /// Sets the limit for unsent replies. A session keeps the highest one, since it may hold one
+    /// reply until it has got another.
+    #[inline]
+    pub(crate) fn limit_replies(&mut self, bytes: usize) {
+        self.unread.bytes_max =
+            if self.session.is_none() { bytes } else { OUTBOUND_BYTES_MAX } as u32;
+    }
+
+    /// Returns the bytes of unsent replies at which the connection is not served.
+    #[inline]
+    pub(crate) fn outbound_bytes_max(&self) -> usize {
+        self.unread.bytes_max as usize
+    }
+
+    /// Returns the bytes below which it is served again.
+    #[inline]
+    pub(crate) fn outbound_bytes_resume(&self) -> usize {
+        self.outbound_bytes_max() / (OUTBOUND_BYTES_MAX / OUTBOUND_BYTES_RESUME)
     }
 
     /// Releases what was reserved for the reply of a cancelled operation.
@@ -270,13 +319,31 @@ impl<S> Connection<S> {
         self.waiting + self.elsewhere < REQUESTS_IN_FLIGHT_MAX + u32::from(self.sleeping)
     }
 
+    /// Returns true if it may ask for a further page, beside those that it awaits.
+    pub(crate) fn has_room_for_page(&mut self) -> bool {
+        self.review_long_replies();
+        usize::from(self.unread.long_replies) * LONG_REPLY_BYTES < self.outbound_bytes_max()
+    }
+
+    /// Notes that a long reply has arrived.
+    pub(crate) fn note_long_reply(&mut self) {
+        self.unread.long_replies = self.unread.long_replies.saturating_sub(1);
+    }
+
+    /// Forgets the long replies of requests that have ended without one.
+    #[inline]
+    pub(crate) fn review_long_replies(&mut self) {
+        let most = self.elsewhere + self.waiting / PARKED_WEIGHT;
+        self.unread.long_replies = self.unread.long_replies.min(most as u16);
+    }
+
     /// Counts the reply to a sleeping request, which begins at `start` in the outbox. No room was
     /// promised for it, so a long one becomes a refusal if the peer is far behind.
     pub(crate) fn note_woken(&mut self, start: usize) {
         const SHORT_BYTES: usize = 4 << 10;
         self.sleeping = self.sleeping.saturating_sub(1);
         let frame = &self.outbox.bytes[start..];
-        if frame.len() > SHORT_BYTES && self.owed + start >= OUTBOUND_BYTES_MAX {
+        if frame.len() > SHORT_BYTES && self.owed + start >= self.outbound_bytes_max() {
             let header = Header::decode(frame.first_chunk().expect("a frame has a header"));
             let header = Header { code: Code::Overloaded as u16, ..header };
             self.outbox.bytes.truncate(start);
@@ -335,6 +402,7 @@ impl<S> Connection<S> {
         (spare_inboxes, spare_outboxes): (&mut Vec<Vec<u8>>, &mut Vec<Outgoing>),
     ) -> Result<Flow, Rejection> {
         self.open_outbox(spare_outboxes);
+        self.limit_replies(dispatcher.performer.outbound_bytes_max);
         let mut inbox = std::mem::take(&mut self.inbox);
         let mut served = Served { dispatcher, connection: self, peer };
         let mut flow = Ok(Flow::Next);

@@ -9,7 +9,7 @@ mod reception;
 mod spread;
 mod together;
 
-use ringway_jobs::operations::{has_operation, may_sleep};
+use ringway_jobs::operations::{has_operation, key_of, may_sleep};
 use ringway_protocol::options::OPTIONS_BYTES;
 use ringway_protocol::options::PoolKind;
 use ringway_protocol::request::Take;
@@ -23,7 +23,7 @@ use super::handoff::{Handoffs, NO_SUCH_SHARD};
 use super::operations::holds::transfer_queues;
 use super::operations::{Begun, Operations, Runner, begins_here};
 use super::perform::{Asker, Performed, Performer, TOO_MUCH, download_bytes, promised_bytes};
-use crate::limits::{OUTBOUND_BYTES_MAX, PARKED_WEIGHT, SLEEPING_MAX, WAIT_BYTES_MAX};
+use crate::limits::{PARKED_WEIGHT, SLEEPING_MAX, WAIT_BYTES_MAX};
 use crate::origin::Origin;
 use crate::path::perform::define::Patching;
 use crate::queue::TokenBucket;
@@ -69,6 +69,10 @@ impl<S> Dispatcher<'_, S> {
         }
         if let Some(why) = connection.must_wait() {
             return stall(connection, why);
+        }
+        if self.performer.waits_for_reply_room(frame.header.kind) {
+            let consumes = [Kind::Take as u8, Kind::Download as u8].contains(&frame.header.kind);
+            return stall(connection, Stall::Replies { consumes });
         }
         if !connection.holds.is_empty() && connection.holds.hold_back(frame) {
             return stall(connection, Stall::Operation);
@@ -186,6 +190,7 @@ impl<S> Dispatcher<'_, S> {
             }
             Performed::Parked(promised) => {
                 connection.waiting += PARKED_WEIGHT;
+                connection.unread.long_replies += 1;
                 connection.promised += promised;
                 connection.timed.take_if(|_| promised > 0);
             }
@@ -223,9 +228,14 @@ impl<S> Dispatcher<'_, S> {
     /// Starts a cross-shard operation for a request.
     fn begin(&mut self, connection: &mut Connection<S>, peer: u64, frame: Frame<'_>) -> Flow {
         let origin = self.asker(connection, peer, frame.header).origin;
+        let is_page = asks_for_page(frame);
+        if is_page && !connection.has_room_for_page() {
+            return stall(connection, Stall::InFlight);
+        }
         match Runner::new(self.operations, self.performer, self.handoffs).begin(origin, frame) {
             Ok(Begun::UnderWay(operation, held)) => {
                 connection.elsewhere += 1;
+                connection.unread.long_replies += u16::from(is_page);
                 held.into_iter().for_each(|held| connection.holds.add(operation, held));
                 Flow::Next
             }
@@ -254,12 +264,17 @@ impl<S> Dispatcher<'_, S> {
             Ok(None) => return stall(connection, Stall::InFlight),
             Err(why) => return self.refuse(connection, peer, frame, why),
         };
+        let is_page = asks_for_page(frame);
+        if is_page && !connection.has_room_for_page() {
+            return stall(connection, Stall::InFlight);
+        }
         if !self.handoffs.has_room(shard) {
             return self.wait_for_room(connection, shard);
         }
         let asker = (peer, connection.identity_of(frame.header), promise);
         self.handoffs.ask(shard, asker, (frame, part), self.performer.stats());
         connection.elsewhere += 1;
+        connection.unread.long_replies += u16::from(is_page);
         connection.sleeping += u16::from(promise.waits && has_operation(frame.header.kind));
         connection.asks_elsewhere |= promise.bytes > 0 || frame.header.kind == Kind::Upload as u8;
         promise.make(connection);
@@ -391,7 +406,7 @@ impl Promise {
             return Err(TOO_MUCH);
         }
         let owed = connection.expected + connection.owed;
-        Ok(self.waits || owed + self.bytes <= OUTBOUND_BYTES_MAX)
+        Ok(self.waits || owed == 0 || owed + self.bytes <= connection.outbound_bytes_max())
     }
 
     /// Adds the promise to the counters of the connection.
@@ -403,6 +418,15 @@ impl Promise {
             connection.expected += self.bytes;
         }
     }
+}
+
+/// Returns true if the reply to a request is a page of a listing.
+#[inline]
+fn asks_for_page(frame: Frame<'_>) -> bool {
+    const LISTINGS: [&str; 5] = ["schedules", "all_schedules", "jobs", "list", "list_in"];
+    matches!(Kind::from_number(frame.header.kind), Some(Kind::Browse | Kind::List | Kind::Groups))
+        || has_operation(frame.header.kind)
+            && key_of(frame).is_some_and(|it| LISTINGS.contains(&&*it))
 }
 
 /// Has a native connection watched if it subscribes for a pool that shows that it is alive.

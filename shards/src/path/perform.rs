@@ -39,7 +39,7 @@ use super::operations::among::write_demand;
 use super::operations::is_operation;
 use super::operations::spread::Spreads;
 use super::reply as write;
-use crate::limits::TAKE_BYTES_DEFAULT;
+use crate::limits::{OUTBOUND_BYTES_MAX, TAKE_BYTES_DEFAULT};
 use crate::origin::{Interface, Origin};
 use crate::queue::cache::{COLD, Cache, Want};
 use crate::queue::history::History;
@@ -110,6 +110,11 @@ pub struct Performer {
     pub shed: Shed,
     /// The memory budget of the plane in bytes.
     pub budget_bytes: u64,
+    /// The limit for the unsent replies of a connection, and whether further long ones must wait.
+    pub(crate) outbound_bytes_max: usize,
+    pub(crate) lacks_reply_room: bool,
+    /// The bytes by which the state may grow, so that the next checkpoint still fits the disk.
+    pub(crate) checkpoint_room_bytes: u64,
     /// While deduplication fills the memory or the disk, queues with so much of it are refused.
     pub(crate) dedup_bytes_max: Option<u64>,
     /// The budget and the files of the host, for the report of their usage.
@@ -218,6 +223,9 @@ impl Performer {
             lifts_limits: true,
             draining: false,
             shed: Shed::Nothing,
+            outbound_bytes_max: OUTBOUND_BYTES_MAX,
+            lacks_reply_room: false,
+            checkpoint_room_bytes: u64::MAX,
             dedup_bytes_max: None,
             budget: None,
             archives: Vec::new(),

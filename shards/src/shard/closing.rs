@@ -210,6 +210,7 @@ impl<W: World> Shard<W> {
                 self.world.cancel(target, self.connections.token(Purpose::Cancel, slot));
             }
             self.forget_waits(slot);
+            self.count_unread(slot);
         }
         self.advance(slot);
     }

@@ -41,6 +41,7 @@ impl<W: World> Shard<W> {
             || self.loader.as_ref().is_some_and(|loader| loader.has_work())
             || self.proposer.as_ref().is_some_and(|it| it.has_work(&self.performer.stores))
             || self.must_hand_over()
+            || self.unread.has_new_room
             || (self.operations.has_spent() && !self.stalled.is_empty())
     }
 
@@ -81,6 +82,7 @@ impl<W: World> Shard<W> {
             self.loader.as_ref().and_then(|loader| loader.next_deadline()),
             self.next_look_while_stopping(),
             self.history.next_deadline(),
+            self.unread.next_deadline().map(|look_ns| look_ns.max(self.admit_takes_ns)),
         ];
         deadlines.into_iter().flatten().min()
     }

@@ -290,6 +290,9 @@ impl<W: World> Shard<W> {
             return;
         };
         count_reply(connection, &entry);
+        if !entry.pushed {
+            connection.note_long_reply();
+        }
         if !connection.takes_replies() {
             // The connection has got its goodbye frame, and no reply may follow it.
             self.return_undelivered(&entry);
@@ -329,8 +332,9 @@ impl<W: World> Shard<W> {
     /// Answers waiting requests that can be served now or whose time is over, a limited number per
     /// turn.
     pub(crate) fn answer(&mut self) {
+        self.unread.has_new_room = false;
         for _ in 0..crate::limits::ANSWERS_PER_TURN_MAX {
-            if self.handoffs.is_crowded() {
+            if self.handoffs.is_crowded() || self.unread.holds_answers {
                 break;
             }
             let Some(answer) = self.performer.answer() else { break };

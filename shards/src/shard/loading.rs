@@ -118,6 +118,7 @@ impl<W: World> Shard<W> {
         let performed = perform(performer, &mut connection.outbox);
         if !matches!(performed, Performed::Parked(_)) {
             connection.holds.unpark(frame);
+            connection.note_long_reply();
         }
         let (weight, promised) = match performed {
             Performed::Waiting(promised) => (1, promised),

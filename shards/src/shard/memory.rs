@@ -77,6 +77,7 @@ impl<W: World> Shard<W> {
         }
         if now_ns >= self.admit_takes_ns {
             self.admit_takes();
+            self.watch_unread();
         }
     }
 
@@ -156,6 +157,7 @@ impl<W: World> Shard<W> {
         let budget = &self.config.budget;
         let memory_bytes = (budget.bytes() / 100 * RETRIES_PERCENT).saturating_sub(budget.used());
         let checkpoint_bytes = self.checkpoint_room_bytes();
+        self.performer.checkpoint_room_bytes = checkpoint_bytes;
         let shards = self.handoffs.local().len();
         self.performer.stores.set_retry_room(RetryRoom { memory_bytes, checkpoint_bytes, shards });
     }

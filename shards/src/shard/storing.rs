@@ -306,6 +306,8 @@ impl<W: World> Shard<W> {
         let last = self.performer.stores.iter().map(Store::time).max_by_key(|time| time.ns);
         let archives = self.performer.archives.iter().filter_map(Weak::upgrade);
         let restored_ms = archives.map(|it| it.folder().restored_ms()).max().unwrap_or(0);
+        // Taking over builds the indexes, as far as they have room.
+        self.config.budget.headroom().set_used(self.world.memory_bytes());
         let stores = self.performer.stores.iter();
         let are_of_backup = Vec::from_iter(stores.map(|it| it.time().wall_ms < restored_ms));
         self.performer.stores.iter_mut().for_each(|store| {

@@ -9,8 +9,7 @@ use ringway_protocol::{Code, Kind, Rejection};
 
 use super::Shard;
 use crate::limits::{
-    LARGE_BUFFER_BYTES, OUTBOUND_BYTES_MAX, OUTBOUND_BYTES_RESUME, REARMED_PER_TURN_MAX,
-    SENDS_PER_TURN_MAX, SMALL_BUFFER_BYTES,
+    LARGE_BUFFER_BYTES, REARMED_PER_TURN_MAX, SENDS_PER_TURN_MAX, SMALL_BUFFER_BYTES,
 };
 use crate::path::connection::{
     Connection, Liveness, Phase, Receiving, Sending, Stall, Timed, Watch,
@@ -256,7 +255,13 @@ impl<W: World> Shard<W> {
             None if connection.receiving == Receiving::PeerEnded && is_native => {
                 return self.end_of_peer(slot);
             }
-            Some(Stall::Handoff(_) | Stall::Scattered | Stall::Name(_) | Stall::Pages) => {
+            Some(
+                Stall::Handoff(_)
+                | Stall::Scattered
+                | Stall::Name(_)
+                | Stall::Pages
+                | Stall::Replies { .. },
+            ) => {
                 self.stalled.push_back(slot);
             }
             Some(Stall::Moving(_)) => {
@@ -309,6 +314,7 @@ impl<W: World> Shard<W> {
     /// progress, this does nothing; it is called again when the send has completed.
     pub(super) fn list_for_sending(&mut self, slot: u32) {
         let position = self.performer.take_position();
+        self.count_unread(slot);
         let Some(connection) = self.connections.at(slot) else { return };
         let mut unused = None;
         if connection.outbox.is_empty() {
@@ -422,7 +428,7 @@ impl<S> Connection<S> {
     /// Returns true if so many bytes of replies are unsent that subscriptions have to be suspended.
     #[inline]
     pub fn owes_enough(&self) -> bool {
-        self.owed + self.outbox.len() >= OUTBOUND_BYTES_MAX
+        self.owed + self.outbox.len() >= self.outbound_bytes_max()
     }
 }
 
@@ -535,7 +541,7 @@ impl<W: World> Shard<W> {
     fn resume_pushes(&mut self, slot: u32) {
         let Some(connection) = self.connections.at(slot) else { return };
         let owed = connection.owed + connection.outbox.len();
-        if connection.pushes_held && owed < OUTBOUND_BYTES_RESUME {
+        if connection.pushes_held && owed < connection.outbound_bytes_resume() {
             connection.pushes_held = false;
             self.tell_behind(slot, false);
         }

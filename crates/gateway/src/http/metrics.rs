@@ -27,6 +27,7 @@ use futures_util::future::{Either, select};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ringway_jobs::survey::{ENTRIES_MAX, Survey};
 use ringway_jobs::words::{Ask, Summary};
+use ringway_operator::Server;
 use ringway_operator::overview::{self, Status};
 use ringway_protocol::{Code, Permission, QueueId};
 use std::fmt::Write;
@@ -45,6 +46,8 @@ const PATIENCE_NS: u64 = 4_000_000_000;
 /// Nanoseconds for all replies on a connection that is turned away. The shard ends it after 1 s.
 const TURNED_AWAY_NS: u64 = 400_000_000;
 
+/// Bytes of a sample beside the names of its queue and group.
+const LINE_BYTES: usize = 52;
 /// Samples that are written before the shard may have something else to do.
 const SAMPLES_BETWEEN_PAUSES: usize = 64;
 
@@ -241,8 +244,9 @@ async fn write_plane(
     let figures = stream::iter(&listed).map(async |(name, queue)| {
         let figures = async {
             let figures = queues.stat(*queue).await?;
+            queues.hold(bytes_of(name.len(), OF_QUEUE, &figures))?;
             let summary: Summary = queues.control_of(*queue, &Ask::Summary {}).await?;
-            Ok((name, groups::read(queues, *queue, &figures).await?, figures, summary))
+            Ok((name, groups::read(queues, (name, *queue), &figures).await?, figures, summary))
         };
         match in_time(queues, figures).await {
             // It was deleted a moment ago.
@@ -258,6 +262,7 @@ async fn write_plane(
         for (group, figures) in groups {
             of_groups.push((format!("queue=\"{name}\",group=\"{group}\""), figures));
         }
+        pause().await;
     }
     Writer { subjects: &of_queues }.write(text, OF_QUEUE, pause).await;
     Writer { subjects: &of_groups }.write(text, groups::ROWS, pause).await;
@@ -268,6 +273,11 @@ async fn write_plane(
         super::overview::rest_of(all.totals, of_queues.iter().map(|it| it.1)),
     );
     workers::write(text, queues).await.map(|()| all.status)
+}
+
+/// Returns the memory for the figures of a queue or group, and for their lines.
+fn bytes_of(names_bytes: usize, rows: &[Row], figures: &Figures) -> usize {
+    size_of_val(&figures[..]) + rows.len() * (LINE_BYTES + names_bytes)
 }
 
 /// Waits for a reply of the shards, but not for as long as a stalled disk takes.

@@ -6,16 +6,24 @@ use super::json::{self, object};
 use super::problem::Problem;
 use super::{overview, text};
 use crate::queues::{Queues, Refused};
-use crate::response::Body;
+use crate::response::{Body, Source};
 use ::http::{Method, Response, StatusCode};
-use ringway_operator::{connections, definitions, failures};
+use bytes::Bytes;
+use ringway_operator::definitions::{Document, Export, Pieces};
+use ringway_operator::{Server, connections, definitions, failures};
 use ringway_protocol::Permission;
+use tonic::Status;
 
 /// The rows of a list, unless the request says another number, and at most.
 const ROWS: u32 = 100;
 pub const ROWS_MAX: u32 = 1_000;
-/// The queues of an export, and the bytes of a file. A shard reads that in one turn.
+/// The queues of an export.
 const EXPORTED_MAX: usize = 1_000;
+/// Bytes of an export from which on its response begins before its end is known.
+const WHOLE_BYTES_MAX: usize = 256 << 10;
+/// The memory for one piece of an export: a page of schedules in each of its forms.
+const PIECE_BYTES: usize = 1 << 20;
+/// The bytes of a file. A shard parses that in one turn.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,11 +110,17 @@ pub async fn respond(
         Action::Delete => {
             json::response(ok, &failures::delete(queues, &only("queue")?, &selection()?).await?)
         }
-        Action::Definition => json::response(ok, &definition(queues, &only("queue")?).await?),
+        Action::Definition => {
+            // Only users who operate the server may list bindings.
+            let (name, may) = (only("queue")?, queues.session.may(Permission::Operate, ""));
+            let begin = async |id| Document::begin(queues, (&name, id), may).await;
+            let document = queues.on_existing(&name, begin).await?;
+            json::of_type("application/json", ok, body_of(queues, document).await?)
+        }
         Action::Export => {
             let [prefix] = options(query, ["prefix"])?.map(Option::unwrap_or_default);
-            let file = definitions::export(queues, &prefix, EXPORTED_MAX).await?;
-            json::of_type("application/toml", ok, Body::new(file))
+            let file = Export::begin(queues, &prefix, EXPORTED_MAX).await?;
+            json::of_type("application/toml", ok, body_of(queues, file).await?)
         }
         Action::Preview | Action::Apply => {
             let changes = definitions::plan(queues, &text::decode(body)?).await?;
@@ -123,16 +137,27 @@ pub async fn respond(
     })
 }
 
-/// Returns the definition of a queue. Only users who operate the server may list bindings.
-async fn definition(queues: &Queues, name: &str) -> Result<definitions::Queue, Refused> {
-    let read = async |id| {
-        let mut bindings = match queues.session.may(Permission::Operate, "") {
-            true => definitions::bindings(queues).await?,
-            false => Default::default(),
-        };
-        definitions::read(queues, name, id, &mut bindings).await
-    };
-    queues.on_existing(name, read).await
+/// Returns a short text whole, so that a refusal has its status. A long one follows as the client
+/// reads, and a refusal then ends the response before its last chunk.
+async fn body_of(queues: &Queues, mut pieces: impl Pieces + 'static) -> Result<Body, Refused> {
+    queues.hold(PIECE_BYTES)?;
+    let mut start = String::new();
+    while start.len() < WHOLE_BYTES_MAX {
+        let Some(piece) = pieces.next(queues).await? else { return Ok(Body::new(start)) };
+        start += &piece;
+    }
+    Ok(Body::of(Exporting { queues: queues.clone(), pieces }, None).after(start))
+}
+
+struct Exporting<P> {
+    queues: Queues,
+    pieces: P,
+}
+
+impl<P: Pieces + 'static> Source for Exporting<P> {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        Ok(self.pieces.next(&self.queues).await?.map(Bytes::from))
+    }
 }
 
 /// Reads a number of a query, if it is there.

@@ -15,6 +15,9 @@ use serde_json::{Map, Value, json};
 /// The rows of each list, unless the request says another number.
 const ROWS: u32 = 50;
 
+/// The memory of a row, until the document is written.
+const ROW_BYTES: usize = 6 << 10;
+
 const OF_QUEUE: [&str; 11] = [
     "ready",
     "leased",
@@ -56,6 +59,10 @@ impl Server for Patient<'_> {
         read: impl FnOnce(Reply<'_>) -> Option<T>,
     ) -> Result<T, Refused> {
         in_time(self.0, Server::ask(self.0, request, read)).await
+    }
+
+    fn hold(&self, bytes: usize) -> Result<(), Refused> {
+        self.0.hold(bytes)
     }
 
     fn refusal(code: Code, sentence: String) -> Refused {
@@ -112,6 +119,7 @@ pub async fn document(queues: &Queues, query: &str) -> Result<Value, Problem> {
 
 async fn of_plane(queues: &Queues, wanted: &Survey) -> Result<Value, Refused> {
     let (all, mut listed) = (read(queues, wanted).await?, Vec::new());
+    queues.hold(ROW_BYTES * all.queues.len())?;
     for queue in &all.queues {
         match in_time(queues, row_of(queues, queue)).await {
             // It was deleted a moment ago.

@@ -21,6 +21,10 @@ impl Server for Queues {
         reply.ok_or(Refused::new(Code::Unsupported, "a host of another version has replied"))
     }
 
+    fn hold(&self, bytes: usize) -> Result<(), Refused> {
+        Ok(self.listing.iter().try_for_each(|listing| listing.borrow_mut().grow(bytes))?)
+    }
+
     fn refusal(code: Code, sentence: String) -> Refused {
         Refused::new(code, sentence)
     }

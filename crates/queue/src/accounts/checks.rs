@@ -62,7 +62,7 @@ impl Store {
         let mut sums = [0; 9];
         for queue in self.catalog.iter() {
             let Account { messages, leases, .. } = queue.account;
-            let Owned { definition, positions, retries, keys, dedup, jobs, history } =
+            let Owned { definition, positions, retries, keys, dedup, jobs, history, .. } =
                 measure(queue, &self.workflows);
             let all =
                 [messages, leases, definition, positions, retries, keys, dedup, jobs, history];

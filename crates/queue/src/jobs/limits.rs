@@ -7,7 +7,6 @@ use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::{Code, QueueId, Rejection};
 
 use crate::clock::{Now, deadline_ns};
-use crate::log::changes::job::Job;
 use crate::log::changes::{Change, UNFIT};
 use crate::state::control::jobs::TOGETHER_MAX;
 use crate::state::control::limits::Limits;
@@ -151,11 +150,13 @@ impl Store {
             jobs.group = group;
             return jobs.begin_anew(false);
         }
-        let before = Vec::from_iter(jobs.unfinished().map(|slot| jobs[slot]));
+        // A copy of the whole jobs could exceed the memory that is left.
+        let before = Vec::from_iter(jobs.unfinished().map(|slot| jobs[slot].sequence));
         queue.find_jobs(&self.segments, &self.leases, except);
-        for Job { id, sequence, .. } in before {
-            if queue.jobs().find(id).is_none()
-                && let Some(one) = queue.message(&self.segments, sequence)
+        for sequence in before {
+            if let Some(one) = queue.message(&self.segments, sequence)
+                && let Some(id) = self.segments.traits_of(&one).id().map(|id| queue.jobs().hash(id))
+                && queue.jobs().find(id).is_none()
             {
                 queue.jobs().add(id, sequence);
                 tracking::end(queue.jobs(), &mut self.segments, &one, State::Removed, None);

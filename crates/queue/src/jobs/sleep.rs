@@ -125,7 +125,7 @@ impl Store {
         if wait_ms > WAIT_MS_MAX {
             return Err(TOO_LONG);
         }
-        if self.waits.is_full() {
+        if self.waits.is_full(&self.segments.spender) {
             return Err(TOO_MANY);
         }
         // Earlier events must not reach this request.

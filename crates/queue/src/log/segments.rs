@@ -24,6 +24,7 @@ use super::cache::{Cache, Cached, WindowId};
 use super::changes::Changes;
 use super::compaction::Lingering;
 use super::events::News;
+use super::headroom::Spender;
 use super::notices::Notice;
 use super::piece::Piece;
 use super::segment::Segment;
@@ -84,6 +85,8 @@ pub(crate) struct Segments {
     /// The changes that a journal has to store.
     pub changes: Changes,
     pub partition: u8,
+    /// The memory that the indexes of the queues may still use.
+    pub spender: Spender,
     /// The cache of the shard, if payloads can be loaded from a data directory.
     pub cache: Option<Rc<Cache>>,
     /// The number of segments with an outline.
@@ -113,6 +116,7 @@ impl Segments {
             notices: Vec::new(),
             changes: Changes::default(),
             partition: shard,
+            spender: Spender::default(),
             cache: None,
             outlined: 0,
             wanted_bytes: Cell::new(0),

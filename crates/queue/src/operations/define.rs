@@ -128,6 +128,7 @@ impl Store {
     pub fn define(&mut self, id: QueueId, new: Definition, now: Now) -> Result<(), Rejection> {
         let (old, slot) = (self.definition_of(id)?, id.slot() as u32);
         check(&self.catalog.at(slot).name, &new)?;
+        let claim = self.claim_for_features(id, &old.features, &new.features)?;
         if new.options != old.options {
             // A directory from a cluster keeps a level that this server could not give.
             let is_same = new.options.level == old.options.level;
@@ -138,6 +139,7 @@ impl Store {
             return Ok(());
         }
         self.on_defined(id, &old.features, new.features, now);
+        claim.spend();
         Ok(())
     }
 

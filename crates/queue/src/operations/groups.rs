@@ -56,11 +56,12 @@ impl Store {
             let sentence = "the queue has had 65,535 groups: upgrade all hosts to create more";
             return Err(Rejection::new(Code::ResourceExhausted, sentence));
         }
-        let index = queue.groups.add(name);
+        let (key_bytes, index) = (queue.key_bytes(), queue.groups.add(name));
         queue.groups.at_mut(index).set_flags(flags);
         let group = queue.groups.id(index);
         self.record_group(id, index);
         self.join_group(id, index, start, now);
+        self.report_indexes(id.slot() as u32, key_bytes);
         Ok((group, true))
     }
 
@@ -231,7 +232,13 @@ impl Queue {
 
 /// Returns where a group begins in one log. A start sequence belongs to one log. In the other logs,
 /// the group begins at the earliest message.
-fn position(log: &Log, segments: &Segments, priority: usize, start: Start, now: Now) -> u64 {
+pub(super) fn position(
+    log: &Log,
+    segments: &Segments,
+    priority: usize,
+    start: Start,
+    now: Now,
+) -> u64 {
     match start {
         Start::Latest => log.next_sequence(),
         Start::Sequence(sequence) if priority_of(sequence) == priority => sequence,

@@ -165,6 +165,7 @@ impl Store {
         self.segments.changes = changes;
         if left > 0 {
             self.catalog.free(slot);
+            self.segments.spender.promise(self.catalog.counted.promised_bytes);
             self.segments.note_freed();
         }
     }

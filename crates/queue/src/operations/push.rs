@@ -60,8 +60,8 @@ impl Store {
         self.check_consumer(subscribe.queue, subscribe.group)?;
         let queue = self.catalog.get_mut(subscribe.queue)?;
         let (group, _) = queue.groups.find(subscribe.group)?;
-        if self.subscriptions.is_full() {
-            let sentence = "the shard has as many subscriptions as it may have";
+        if self.subscriptions.is_full(&self.segments.spender) {
+            let sentence = "the shard has as many subscriptions as its limit or its memory allows";
             return Err(Rejection::new(Code::ResourceExhausted, sentence));
         }
         if self.waits.subscriptions(origin.asker()) >= SUBSCRIPTIONS_PER_ASKER_MAX {

@@ -473,11 +473,15 @@ impl Store {
         if queue.held_puts.puts > 0 && !first && !queue.has_all_jobs(put.records.as_bytes()) {
             return Err(queue.refusal_behind_held_puts(put));
         }
+        let claim = self.claim_for_put(put)?;
+        let queue = self.catalog.at_mut(put.queue.slot() as u32);
         queue.rest(&mut self.segments, &mut self.discarded);
         queue.decide(put.records, now, scratch);
         queue.note_tags(put.records.tags());
         queue.review_tenants(&self.segments, put.records.count(), &mut self.discarded);
-        self.on_placed(put, now, scratch)?;
+        let placed = self.on_placed(put, now, scratch);
+        claim.into_iter().for_each(|claim| self.end_put_claim(put.queue, claim));
+        placed?;
         self.answer_parts(put, now, scratch, stored)
     }
 

@@ -506,7 +506,8 @@ impl Queue {
             if keyed && !claimed {
                 // This limit does not apply to returned messages, since the messages that are set
                 // aside wait for them.
-                let room = self.room_aside(group, priority).min(sifted_max - selection.sifted);
+                let room =
+                    self.room_aside(segments, group, priority).min(sifted_max - selection.sifted);
                 if room > 0
                     && FastPath::BusyKeys.is_on()
                     && let Some(sifted) = self.pass_busy_run(segments, group, priority, room)

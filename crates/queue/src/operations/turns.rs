@@ -32,8 +32,8 @@ impl Store {
     pub fn wait(&mut self, take: &Take, origin: Origin, now: Now) -> Result<(), Rejection> {
         let queue = self.catalog.get_mut(take.queue)?;
         let (group, _) = check(take, queue)?;
-        if self.waits.is_full() {
-            let sentence = "the shard has as many waiting takes as it may have";
+        if self.waits.is_full(&self.segments.spender) {
+            let sentence = "the shard has as many waiting takes as its limit or its memory allows";
             return Err(Rejection::new(Code::ResourceExhausted, sentence));
         }
         let holder = queue.groups.at_mut(group);

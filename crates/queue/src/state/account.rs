@@ -31,7 +31,7 @@ const CHOSEN_LIMITS_BYTES: u64 = 49;
 const FIRST_SEGMENTS: u64 = 8;
 const SEGMENT_BYTES: u64 = 64;
 /// Bytes of memory for each byte of the JSON of features and moves, beside their tables.
-const PARSED_PER_BYTE: usize = 2;
+pub(crate) const PARSED_PER_BYTE: usize = 2;
 /// The most memory of the keys and the filter of a stopped move.
 const STOPPED_MOVE_BYTES: usize = size_of::<StoppedMove>() + (4 << 10);
 
@@ -53,6 +53,8 @@ pub(crate) struct Counted {
     pub bytes: Bytes,
     /// The part of the memory that detects repeated puts.
     pub dedup_bytes: u64,
+    /// The memory that [indexes](super::indexes) will need beyond these bytes.
+    pub promised_bytes: u64,
 }
 
 impl Counted {
@@ -60,6 +62,7 @@ impl Counted {
     pub fn replace(&mut self, old: Self, new: Self) {
         self.bytes.replace(old.bytes, new.bytes);
         self.dedup_bytes = self.dedup_bytes + new.dedup_bytes - old.dedup_bytes;
+        self.promised_bytes = self.promised_bytes + new.promised_bytes - old.promised_bytes;
     }
 }
 
@@ -93,13 +96,15 @@ pub(crate) struct Owned {
     /// Jobs and instances of workflows that have not ended, and those that have.
     pub jobs: Bytes,
     pub history: Bytes,
+    pub promised_bytes: u64,
 }
 
 impl Owned {
     pub fn sum(&self) -> Counted {
-        let Self { definition, positions, retries, keys, dedup, jobs, history } = *self;
+        let Self { definition, positions, retries, keys, dedup, jobs, history, promised_bytes } =
+            *self;
         let bytes = definition + positions + retries + keys + dedup + jobs + history;
-        Counted { bytes, dedup_bytes: dedup.memory }
+        Counted { bytes, dedup_bytes: dedup.memory, promised_bytes }
     }
 
     /// Adds a structure that has both work and history.
@@ -112,7 +117,7 @@ impl Owned {
 impl Queue {
     /// Measures the structures of the queue, apart from its workflow. Visits its groups.
     pub fn owned(&self) -> Owned {
-        let mut owned = Owned::default();
+        let mut owned = Owned { promised_bytes: self.promised_bytes(), ..Owned::default() };
         let name = self.name.as_str().len();
         // The catalog has the name a second time.
         let memory = size_of::<Self>()

@@ -28,10 +28,11 @@ use crate::clock::Now;
 use crate::containers::heap::heap;
 use crate::containers::pages::{Discarded, Table};
 use crate::containers::wheel::TimerId;
+use crate::limits::INDEXED_MIN;
 use crate::log::Log;
 use crate::log::changes::Change;
 use crate::log::cursor::Cursor;
-use crate::log::logs::{LOGS, priority_of};
+use crate::log::logs::{LOGS, SCHEDULED, priority_of};
 use crate::log::piece::{Budget, Piece};
 use crate::log::ready::Ready;
 use crate::log::segments::Segments;
@@ -39,6 +40,8 @@ use crate::state::groups::GroupSlot;
 
 /// Maximum number of messages that one take sorts into subqueues. A put sorts its own number more.
 const LISTED_PER_CALL_MAX: u32 = 16_384;
+/// Messages that are sorted into subqueues between two looks at the memory.
+const LISTED_PER_STEP_MAX: u32 = 2 * LISTED_PER_CALL_MAX;
 /// After so many messages without a tenant, a queue looks whether it still has any with one. A
 /// queue with key batches looks at once, because turns prevent them.
 const REVIEWED_AFTER: u32 = 1_024;
@@ -139,6 +142,10 @@ impl Queue {
     pub fn note_tags(&mut self, tags: Tags) {
         self.has_attributes |= tags != Tags::NONE;
         self.has_headers |= tags.meets(Tags::HEADER);
+        if tags.meets(Tags::DELAY | Tags::AT) {
+            self.has_scheduled_keys &= self.logs.get(SCHEDULED).is_some_and(|log| log.live > 0);
+            self.has_scheduled_keys |= tags.meets(Tags::KEY | Tags::SESSION);
+        }
         if tags.meets(Tags::TENANT | Tags::ID) && !self.name.is_dead_letter() {
             if tags.meets(Tags::TENANT) {
                 self.control().tenants = Some(LastTenant::default());
@@ -265,22 +272,46 @@ impl Queue {
         }
     }
 
+    /// Lists at most so many messages of each priority. Without memory it lists only the next few,
+    /// and the tenants take turns among these.
     fn list_group(&mut self, segments: &mut Segments, group: usize, most: u32) {
-        let limiter = self.control.as_mut().expect("the queue has tenants").limiter(group);
-        let (subqueues, has_keys) = (&mut limiter.subqueues, self.keys.is_some());
         for priority in self.logs.urgent_first() {
-            let log = self.logs.at_mut(priority);
-            if subqueues.catch_up(priority, log.cursors.at_mut(group), segments, most) {
-                let keys = has_keys.then(|| &mut *self.groups.at_mut(group).keys);
-                pass(log, (group, keys), segments, most.into(), |ready, segments, piece| {
-                    subqueues.list(priority, ready, segments, piece);
-                });
-                subqueues.note_listed(priority, log.cursors.at(group).sequence);
+            let (log, mut left) = (GroupLog { group, priority }, most);
+            while left > 0 {
+                let mut step = left.min(LISTED_PER_STEP_MAX);
+                left -= step;
+                if segments.spender.is_used_up() && !segments.changes.follows {
+                    let entries = self.control().limiter(group).subqueues.entries(priority);
+                    let aside = self.groups.at(group).keys.count_aside_of(priority);
+                    let room = u64::from(INDEXED_MIN).saturating_sub(entries + u64::from(aside));
+                    (step, left) = (step.min(room as u32), 0);
+                }
+                let before = self.listed_bytes(group, priority);
+                let has_more = self.list_log(segments, log, step);
+                segments.spender.spend(self.listed_bytes(group, priority).saturating_sub(before));
+                self.control().limiter(group).subqueues.is_behind |= has_more && left == 0;
+                left = if has_more { left } else { 0 };
             }
-            subqueues.is_behind |= log.ready(group) > log.cursors.at(group).returned();
         }
-        limiter.sweep();
+        self.control().limiter(group).sweep();
         self.let_urgent_pass(segments, group, most);
+    }
+
+    /// Lists at most so many messages of one priority. Returns true if some are left.
+    #[inline]
+    fn list_log(&mut self, segments: &mut Segments, of: GroupLog, most: u32) -> bool {
+        let GroupLog { group, priority } = of;
+        let limiter = self.control.as_mut().expect("the queue has tenants").limiter(group);
+        let (subqueues, log) = (&mut limiter.subqueues, self.logs.at_mut(priority));
+        if !subqueues.catch_up(priority, log.cursors.at_mut(group), segments, most) {
+            return true;
+        }
+        let keys = self.keys.is_some().then(|| &mut *self.groups.at_mut(group).keys);
+        pass(log, (group, keys), segments, most.into(), |ready, segments, piece| {
+            subqueues.list(priority, ready, segments, piece);
+        });
+        subqueues.note_listed(priority, log.cursors.at(group).sequence);
+        log.ready(group) > log.cursors.at(group).returned()
     }
 
     /// Moves a group's cursor over at most so many messages. They are then returned, or set aside

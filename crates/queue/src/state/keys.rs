@@ -38,6 +38,7 @@ use crate::containers::names::Names;
 use crate::containers::pages::{Discarded, ENTRIES, Table};
 use crate::containers::rarely::Nothing;
 use crate::containers::slab::NIL;
+use crate::limits::INDEXED_MIN;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::{Budget, Piece};
 use crate::log::segment::NO_KEY;
@@ -200,8 +201,11 @@ impl Queue {
 
     /// Returns how many more messages of a priority a group may set aside.
     #[inline]
-    pub fn room_aside(&self, index: usize, priority: usize) -> u32 {
+    pub fn room_aside(&self, segments: &Segments, index: usize, priority: usize) -> u32 {
         let group = self.groups.at(index);
+        if group.keys.count > 0 && segments.spender.is_used_up() {
+            return INDEXED_MIN.saturating_sub(group.keys.aside.counts[priority]);
+        }
         match BLOCKED_MAX.saturating_sub(group.keys.aside.counts[priority]) {
             0 if self.ready_for(index, group) > 0 => BLOCKED_MAX,
             room => room,
@@ -353,6 +357,22 @@ impl Nothing for KeyStates {
 }
 
 impl KeyStates {
+    /// Returns the number of keys for which it has memory.
+    pub fn slots(&self) -> u64 {
+        self.states.0.len() as u64
+    }
+
+    /// Returns the number of pieces that it can set aside without further memory.
+    #[inline]
+    pub fn places_aside(&self) -> u64 {
+        self.aside.places.slots() as u64
+    }
+
+    /// Returns how many messages of a priority are set aside.
+    pub fn count_aside_of(&self, priority: usize) -> u32 {
+        self.aside.counts[priority]
+    }
+
     /// Notes that the group is done with a message with this key.
     #[inline]
     pub fn finish(&mut self, slot: u32) {

@@ -53,6 +53,8 @@ pub(crate) struct Queue {
     pub has_headers: bool,
     /// Whether a message may have an attribute that decides how it is queued.
     pub has_attributes: bool,
+    /// Whether a scheduled message may have a key or a session.
+    pub has_scheduled_keys: bool,
     /// Whether an administrator has named a limit on messages or bytes, which SQS must not lift.
     pub has_chosen_limits: bool,
     /// A set bit for each option that removes messages, if a request has named it. This is not
@@ -170,6 +172,7 @@ impl Queue {
             mortal: false,
             has_headers: false,
             has_attributes: false,
+            has_scheduled_keys: false,
             has_chosen_limits: false,
             named: 0,
             special: false,

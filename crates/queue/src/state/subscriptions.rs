@@ -13,6 +13,7 @@ use crate::containers::rate::TokenBucket;
 use crate::containers::slab::{NIL, Slab, index_by_slot};
 use crate::containers::tally::Tally;
 use crate::limits::SUBSCRIPTIONS_MAX;
+use crate::log::headroom::Spender;
 
 /// The number of intervals into which the duration of a lease is divided.
 const STEPS_PER_LEASE: u64 = 8;
@@ -139,8 +140,8 @@ impl Subscriptions {
     }
 
     /// Returns true if the shard has the maximum number of subscriptions.
-    pub fn is_full(&self) -> bool {
-        self.count.total() >= SUBSCRIPTIONS_MAX
+    pub fn is_full(&self, spender: &Spender) -> bool {
+        self.count.total() >= SUBSCRIPTIONS_MAX || !spender.has_room_for_wait(self.count.total())
     }
 
     /// Creates a subscription without unsettled messages. Its leases last `lease_ms` milliseconds.

@@ -22,6 +22,7 @@ use crate::containers::slab::{Links, List, NIL, Slab, bypass, index_by_slot, pre
 use crate::containers::tally::{Tally, Total};
 use crate::containers::wheel::TimerId;
 use crate::log::events::Sleep;
+use crate::log::headroom::Spender;
 use crate::origin::Origin;
 use crate::state::groups::GroupSlot;
 
@@ -141,8 +142,8 @@ impl Waits {
     }
 
     /// Returns true if no further take may wait.
-    pub fn is_full(&self) -> bool {
-        self.takes.total() >= self.takes_max
+    pub fn is_full(&self, spender: &Spender) -> bool {
+        self.takes.total() >= self.takes_max || !spender.has_room_for_wait(self.takes.total())
     }
 
     /// Creates a waiting request. The caller adds it to the lists of its queue.

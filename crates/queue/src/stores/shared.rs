@@ -6,9 +6,11 @@
 //! cluster can hold the queues of a host with more shards.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::containers::tally::Total;
 use crate::limits::SPARE_BUFFER_BYTES_MAX;
+use crate::log::headroom::Headroom;
 use crate::log::journal::Journal;
 use crate::state::leases::LeasesByConsumer;
 use crate::state::placements::SharedScratch;
@@ -22,6 +24,7 @@ pub(crate) struct Shared {
     pub journal: Rc<Journal>,
     /// The partition under which the stores publish their usage of quotas.
     pub first_partition: Option<usize>,
+    pub headroom: Option<Arc<Headroom>>,
     pub queues: Total,
     pub scratch: SharedScratch,
     leases: Total,
@@ -57,6 +60,7 @@ impl Store {
         if let Some((ledger, first)) = self.uses.ledger.as_mut().zip(shard.first_partition) {
             ledger.shard = first;
         }
+        self.segments.spender.join(shard.headroom.as_ref());
         self.scratch = shard.scratch.clone();
         self.catalog.count.join(&shard.queues);
         self.leases.join(&shard.leases, &shard.leases_by_consumer);

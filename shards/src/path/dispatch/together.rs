@@ -179,6 +179,7 @@ impl<S> Dispatcher<'_, S> {
         let user = connection.identity.user;
         let grant = || gate.grant(queue, user, kind.permissions().first().copied());
         (kind != Kind::Put || self.reception.connection_puts_max == 0)
+            && !self.performer.waits_for_reply_room(kind as u8)
             && (spreads.is_empty() || !spreads.has(queue))
             && (!gate.examines(user, kind as u8) || connection.granted == Some(grant()))
     }

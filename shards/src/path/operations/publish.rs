@@ -1,6 +1,7 @@
 //! Puts one batch to every queue that a published name reaches. Each shard gets the batch once,
 //! with the ids of its queues. If a queue refuses the batch, the other queues still store it.
 
+use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::reply::{self, Published};
 use ringway_protocol::request::{self, Put};
 use ringway_protocol::{Code, Kind, Level, Rejection, Reply};
@@ -11,7 +12,7 @@ use super::runner::{Begun, Runner};
 use super::spread::SplitPut;
 use super::transfer::Target;
 use super::{Job, Operation};
-use crate::limits::{PUBLISH_BYTES_MAX, SCATTER_QUEUE_BYTES};
+use crate::limits::{PUBLISH_BYTES_MAX, SCATTER_QUEUE_BYTES, SHED_PUTS_PERCENT};
 use crate::origin::Origin;
 
 impl Runner<'_> {
@@ -30,6 +31,9 @@ impl Runner<'_> {
         }
         if !self.operations.may_scatter() {
             return Ok(Begun::Later);
+        }
+        if queues.len() * bytes > FRAME_BYTES_MAX {
+            self.performer.spend(queues.len() * bytes, SHED_PUTS_PERCENT)?;
         }
         // In a spread queue, one part gets the whole batch, or several parts get some of its
         // messages.

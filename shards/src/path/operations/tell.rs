@@ -14,11 +14,15 @@ use super::among::{Change, DEAD_LETTERS, TELL};
 use super::holds::Held;
 use super::runner::{Begun, Runner};
 use super::{Operation, ShardReply};
+use crate::limits::SHED_GROWTH_PERCENT;
 use crate::origin::Origin;
 use crate::storage::archive::Shortage;
 
 /// An id that no connection has, because its generation is higher than that of any connection.
 const NO_PEER: u64 = 1 << 62;
+/// The memory of a binding on each shard, and what each byte of its pattern adds.
+const BINDING_BYTES: usize = 300;
+const BINDING_BYTES_PER_BYTE: usize = 10;
 
 impl Operation {
     /// Tells all other shards about a change that this shard has made. Returns when all of them
@@ -44,7 +48,12 @@ impl Runner<'_> {
         self.performer.stores.get(queue).stat(queue, self.performer.now)?;
         let (number, made) = self.performer.bindings.bind(queue, pattern)?;
         if made {
-            if let Err(why) = self.performer.check_disk(Shortage::Growth) {
+            let bytes =
+                self.handoffs.shards() * (BINDING_BYTES + BINDING_BYTES_PER_BYTE * pattern.len());
+            let on_disk = self.performer.check_disk(Shortage::Growth);
+            if let Err(why) =
+                on_disk.and_then(|()| self.performer.spend(bytes, SHED_GROWTH_PERCENT))
+            {
                 self.performer.bindings.remove(queue, pattern);
                 return Err(why);
             }

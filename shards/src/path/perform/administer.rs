@@ -155,6 +155,8 @@ impl Performer {
         out: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
         let ChangeGroup { queue, name, operation } = *change;
+        // The parts of a spread queue must not differ.
+        let _claim = if self.is_part(queue) { None } else { Some(self.claim_for_group(change)?) };
         let (group, changed) = match operation {
             GroupOperation::Create { start, flags } => {
                 self.stores.of(queue).create_group(queue, name, start, flags, self.now)?
@@ -391,6 +393,7 @@ impl Performer {
         sequences: Sequences<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
+        let _claim = self.stores.get(queue).claim_for_removal(queue, sequences.iter())?;
         let removal = self.stores.of(queue).remove(queue, sequences.iter())?;
         reply::pair(out, Kind::Remove, ids, (removal.removed, removal.missing));
         Ok(())

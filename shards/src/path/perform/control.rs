@@ -13,6 +13,7 @@ use ringway_workflows::Refused;
 use super::define::Patching;
 use super::owners::{owner, pay_for_run};
 use super::{Asker, Performed, Performer};
+use crate::limits::SHED_PUTS_PERCENT;
 use crate::origin::UserId;
 use crate::path::routes::Route;
 use crate::queue::Store;
@@ -225,7 +226,14 @@ impl Performer {
                 self.may_add_to(queue)
             }
             Ask::Retry(_) | Ask::RunSchedule(_) => self.may_add_to(queue),
-            Ask::Handlers(_) => self.check_disk(Shortage::Growth),
+            // A pool names them before it runs a job, so they get the very last memory.
+            Ask::Handlers(named) => {
+                self.check_disk(Shortage::Growth)?;
+                self.spend(2 * to_json(named).len(), 100)
+            }
+            Ask::Queue(OfQueue::StartMove(order)) => {
+                self.spend(2 * to_json(order).len(), SHED_PUTS_PERCENT)
+            }
             Ask::Alter(_) | Ask::Configure(_) | Ask::Queue(OfQueue::Define(_)) => {
                 self.check_disk(Shortage::Changes)
             }

@@ -3,6 +3,7 @@
 use super::durations::describe;
 use super::{add, in_time};
 use crate::queues::{Queues, Refused};
+use ringway_operator::Server;
 use ringway_protocol::limits::BROWSE_MESSAGES_MAX;
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::reply::BrowsePage;
@@ -115,9 +116,11 @@ async fn latest(queues: &Queues, queue: QueueId) -> Result<Vec<Pool>, Refused> {
         let read = |page: BrowsePage<'_>| {
             let reports = page.iter().map(|it| serde_json::from_slice::<Pool>(it.record.payload));
             parts.extend(reports.flatten());
-            page.next_cursor
+            (page.next_cursor, page.iter().map(|it| it.record.payload.len()).sum::<usize>())
         };
-        cursor = queues.browse(browse, read).await?;
+        let bytes;
+        (cursor, bytes) = queues.browse(browse, read).await?;
+        queues.hold(2 * bytes)?;
         if cursor == 0 {
             break;
         }

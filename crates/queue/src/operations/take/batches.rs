@@ -67,7 +67,7 @@ impl Queue {
         }
         let limits = limits(take, take.messages_max.min(self.allowance(group, now)));
         if self.logs.first.cursors.at(group).returned() < READY_MAX {
-            let most = PASSED_PER_TAKE.min(self.room_aside(group, 0));
+            let most = PASSED_PER_TAKE.min(self.room_aside(segments, group, 0));
             self.pass_unseen(segments, group, 0, most.into());
         }
         let segments = &*segments;

@@ -126,6 +126,11 @@ impl Tenants {
         self.limit != Limit::default()
     }
 
+    /// Returns for how many of these tenants the limits need further memory.
+    pub fn lacking_slots(&self, tenants: u64) -> u64 {
+        if self.have_limits() { tenants.saturating_sub(self.usage.len() as u64) } else { 0 }
+    }
+
     /// Returns how many messages of a tenant the current selection may have, and how many it has.
     pub fn allowance(&mut self, slot: u32) -> (u32, &mut u32) {
         let Self { limit, selection, now_ns, .. } = *self;

@@ -166,6 +166,18 @@ impl Subqueues {
         self.priorities.iter().map(|it| it.later.slots()).fold(self.names.slots(), usize::max)
     }
 
+    /// Returns the number of entries of a priority, including those whose messages have gone.
+    pub fn entries(&self, priority: usize) -> u64 {
+        self.priorities.get(priority).map_or(0, |it| it.appended + it.returned.len()) as u64
+    }
+
+    /// Returns for how many further entries, and for how many tenants, a priority has memory.
+    #[inline]
+    pub fn size(&self, priority: usize) -> [u64; 2] {
+        let size = |it: &Priority| [it.later.slots() as u64, it.subqueues.len() as u64];
+        self.priorities.get(priority).map_or([0; 2], size)
+    }
+
     /// Frees the slots of some tenants that have no entries, and do not pass `is_used`.
     pub fn sweep(&mut self, is_used: impl Fn(u32) -> bool) {
         self.names
@@ -242,7 +254,6 @@ impl Subqueues {
             self.list(priority, &cursor.ready, segments, piece);
         }
         self.note_listed(priority, until);
-        self.is_behind |= most == 0;
         most > 0
     }
 

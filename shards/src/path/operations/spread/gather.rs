@@ -44,7 +44,7 @@ impl Runner<'_> {
             return Err(Rejection::new(Code::Unsupported, sentence));
         }
         if let Request::Group(change) = &request {
-            self.performer.check_disk_for_group(change)?;
+            self.performer.claim_for_group(change)?.spend();
         }
         let mut requests = Vec::new();
         let mut named = 0;
