@@ -6,8 +6,7 @@ cd "$(dirname "$0")/.."
 : "${SIGTERMS:=20}" "${SEEDS:=200}" "${CLUSTERS:=30}" "${RUNS:=1000000}" "${REPAIRS:=100}"
 : "${CONNECTIONS:=10000}" "${LOOM_MAX_PREEMPTIONS:=4}" "${PROPTEST_CASES:=1000}"
 counts=(SEED SIGKILLS CUTS LOG_KIB SCRIPTS SIGTERMS RUNS CONNECTIONS REPAIRS)
-counts+=(LOOM_MAX_PREEMPTIONS PROPTEST_CASES PROPTEST_RNG_SEED)
-export "${counts[@]}"
+counts+=(LOOM_MAX_PREEMPTIONS PROPTEST_CASES PROPTEST_RNG_SEED) && export "${counts[@]}"
 simulator=${CARGO_TARGET_DIR:-target}/debug/ringway-sim
 
 # Runs some tests of one test program. Fails if no test has such a name any more.
@@ -40,8 +39,7 @@ while PROPTEST_RNG_SEED=$SEED && echo "night: $1 with seed $SEED"; do
     consumers) BACKLOG_MB=${BACKLOG_MB:-50} tests program consumers:: --include-ignored ;;
     chaos) make chaos DURATION=1m ;;
     chaos-cluster) make chaos DURATION=1m ARGS="--hosts 3" ;;
-    chaos-requests) make chaos DURATION=1m ARGS=--requests
-        make chaos DURATION=1m ARGS="--requests --hosts 3" ;;
+    chaos-requests) for it in 1 3; do make chaos DURATION=1m ARGS="--requests --hosts $it"; done ;;
     fuzz) scripts/fuzz.sh ;;
     busy-*) (unset "${counts[@]}" SEEDS && scripts/busy.sh "${1#busy-}") ;;
     esac

@@ -28,9 +28,10 @@ use crate::storage::Disk;
 
 const MEMORY_MIB: u64 = 64;
 const DISK_MIB: u64 = 128;
-/// What a server may have beyond `--memory`, and what a `data` command may have: see the manual.
-const ALLOWANCE_MIB: u64 = 32;
-const COMMAND_MIB: u64 = 64;
+/// What a server may have beyond `--memory`, once and for each shard: see docs/settings.md.
+const ALLOWANCE_MIB: u64 = 16;
+/// What a `data` command may have: see docs/storage.md.
+const COMMAND_MIB: u64 = 32;
 /// The cap on private mappings, which include the unused parts of stacks. An allocation beyond it
 /// ends the server, however briefly it was needed.
 const CAP_MIB: u64 = 256;
@@ -144,7 +145,7 @@ impl Run<'_> {
                 server.cap_data(CAP_MIB << 20);
                 self.peak_mib = self.peak_mib.max(private_mib(server.process_id()));
             }
-            if self.peak_mib > MEMORY_MIB + ALLOWANCE_MIB {
+            if self.peak_mib > MEMORY_MIB + ALLOWANCE_MIB * (1 + u64::from(self.settings.shards)) {
                 let used = format!("a server has used {} of {MEMORY_MIB} MiB", self.peak_mib);
                 return Err(self.with_logs(&used));
             }

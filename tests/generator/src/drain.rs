@@ -9,13 +9,13 @@ use ringway_checker::clients::Outside;
 use ringway_checker::clients::peer::{Arrival, Asked, Peer, Standing};
 use ringway_protocol::reply::QUEUE_COLUMNS;
 use ringway_protocol::request::{
-    Browse, ChangeGroup, Finish, GroupFlags, GroupOperation, MessageState, Outcome, Put, Range,
-    Take, encode_remove, encode_settle,
+    Browse, ChangeGroup, DEAD_LETTER, Failed, Finish, GroupFlags, GroupOperation, MessageState,
+    Outcome, Put, Range, Take, encode_remove,
 };
-use ringway_protocol::{Code, GroupId, Kind, QueueId, Records, Reply, Request, record};
+use ringway_protocol::{Code, GroupId, LeaseId, QueueId, Records, Reply, Request, record};
 use serde_json::{Value, json};
 
-use crate::draw::{INNER, STEPS, describe_reply};
+use crate::draw::{INNER, describe_reply};
 use crate::known::needs_list;
 use crate::{Generator, exchange};
 
@@ -170,7 +170,11 @@ impl Drain<'_> {
     /// Gives instances the signals and lost messages that they wait for. Returns false if the queue
     /// has no workflow.
     fn tend_workflow(&mut self, (name, queue): (&str, QueueId), pass: &mut Pass) -> Checked<bool> {
-        let page = self.workflow(queue, &json!({ "list_in": ["running", { "limit": 100 }] }))?;
+        let mut page = json!([{ "more": true }, ""]);
+        while page[0]["more"] == true && list(&page[0]["instances"]).is_empty() {
+            let list = json!({ "limit": 100, "after": page[1] });
+            page = self.workflow(queue, &json!({ "list_in": ["running", list] }))?;
+        }
         let running = page[0]["counts"]["running"].as_u64().filter(|_| page[0]["version"] != 0);
         let Some(running) = running else {
             if name == INNER {
@@ -186,7 +190,7 @@ impl Drain<'_> {
             let shown = self.workflow(queue, &json!({ "show": id }))?;
             let signals = list(&shown["steps"]).iter().filter(|it| it["queue"].is_null());
             for step in signals.filter(|it| it["state"] != "done") {
-                let signal = json!({ "id": id, "step": step["name"], "result": STEPS[1] });
+                let signal = json!({ "id": id, "step": step["name"], "result": "[]" });
                 let done = self.workflow(queue, &json!({ "signal": signal }))?;
                 pass.finished += u64::from(!done.is_null() && step["state"] == "waiting");
             }
@@ -222,19 +226,21 @@ impl Drain<'_> {
             for (first, reply) in (0..).zip(&replies) {
                 match reply.reply() {
                     Reply::Refused { code, .. } if PASSING.contains(&code) => is_refused = true,
-                    // No later attempt could deliver this result, so the job is given up.
                     Reply::Refused { .. } => {
-                        let (lease, ranges) =
-                            ((queue, delivery.lease), [Range { first, count: 1 }]);
-                        self.exchange(1, &mut |_, ids, out| {
-                            encode_settle(Kind::Ack, lease, &ranges, ids, out);
-                        })?;
+                        self.give_up(queue, delivery.lease, Range { first, count: 1 })?;
                     }
                     _ => finished += 1,
                 }
             }
         }
         Ok(finished)
+    }
+
+    /// Ends a job whose result no later attempt could deliver either.
+    fn give_up(&mut self, queue: QueueId, lease: LeaseId, range: Range) -> Checked {
+        let (error, traceback, delay_ms) = ("its result was refused", "", DEAD_LETTER);
+        let outcome = Outcome::Failed(Failed { error, traceback, delay_ms, deliveries_max: 0 });
+        self.ask(Request::Finish(Finish { queue, lease, range, outcome })).map(drop)
     }
 
     fn delete_all(&mut self) -> Checked<Pass> {

@@ -24,7 +24,7 @@ use ringway_protocol::{
 };
 
 pub(crate) use self::messages::Attribute;
-pub(crate) use self::workflows::{INNER, STEPS};
+pub(crate) use self::workflows::INNER;
 use crate::known::{Held, Known, Sent, Target};
 use crate::plan::{Operation, Plan, Scale};
 

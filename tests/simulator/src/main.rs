@@ -59,7 +59,7 @@ struct Arguments {
     #[arg(long, conflicts_with_all = ["canary", "backlog", "workflows", "data", "swarm"])]
     compare: bool,
     /// Draws requests from the tables of all operations, and compares the stores with replays.
-    #[arg(long, conflicts_with_all = ["canary", "backlog", "workflows", "swarm", "compare", "year"])]
+    #[arg(long, conflicts_with_all = ["canary", "backlog", "workflows", "swarm", "compare"])]
     requests: bool,
     /// Plays a year of a shop, and compares its last month with the second. The server restarts
     /// each week with an odd seed, and never with an even one.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::Draw;
 
 /// The names of steps, in the order in which they may follow each other.
-pub(crate) const STEPS: [&str; 4] = ["s0", "s1", "s2", "s3"];
+const STEPS: [&str; 4] = ["s0", "s1", "s2", "s3"];
 /// The queue of the workflow that the other one may use as a step.
 pub(crate) const INNER: &str = "inner.flow";
 
