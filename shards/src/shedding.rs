@@ -68,6 +68,8 @@ pub struct Budget {
     stays_until_ns: AtomicU64,
     /// When the allocator should next return free memory to the system, while memory is short.
     release_at_ns: AtomicU64,
+    /// The most room that a workflow with children keeps free, and until when that is fresh.
+    parents: [AtomicU64; 2],
     /// The history of each shard in memory and on the disk, and until when that counts.
     histories: Mutex<BTreeMap<usize, (u64, [Held; 2])>>,
 }
@@ -101,6 +103,7 @@ impl Budget {
             look_at_ns,
             stays_until_ns,
             release_at_ns,
+            parents: Default::default(),
             histories: Mutex::default(),
         }
     }
@@ -134,6 +137,19 @@ impl Budget {
     pub(crate) fn reserve(&self, own: &mut u64, bytes: u64) {
         self.reserved
             .fetch_add(bytes.wrapping_sub(std::mem::replace(own, bytes)), Ordering::Relaxed);
+    }
+
+    /// Notes the room that a workflow with children keeps free, and returns the most that any has
+    /// kept lately. Each of them calls this once a second.
+    pub(crate) fn share_parents(&self, bytes: u64, now_ns: u64) -> u64 {
+        const FRESH_NS: u64 = 2_000_000_000;
+        let [most, until_ns] = self.parents.each_ref().map(|it| it.load(Ordering::Relaxed));
+        let most = if now_ns < until_ns { most } else { 0 };
+        if bytes > most / 8 * 7 {
+            self.parents[0].store(bytes, Ordering::Relaxed);
+            self.parents[1].store(now_ns + FRESH_NS, Ordering::Relaxed);
+        }
+        most.max(bytes)
     }
 
     /// Notes the history of a shard for some time from now on, and returns that of all shards.

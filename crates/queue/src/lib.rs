@@ -62,7 +62,7 @@ pub use self::replay::payloads::{BytesOf, Ended, Payload, Payloads, fill_in};
 pub use self::replay::repartition::Repartition;
 pub use self::replay::salvage::{Loss, Omissions, Salvage};
 pub use self::replay::slices::Replay;
-pub use self::state::caller::{Caller, Post};
+pub use self::state::caller::{Caller, Post, is_progress};
 pub use self::state::control::schedules::OWNER_REFUSED;
 pub use self::state::free::Wanted;
 pub use self::state::groups::GroupNumber;

@@ -2,7 +2,7 @@
 
 use crate::definition::{Definition, Work};
 use crate::instance::{ITEMS_MAX, Instance, Part, Stage, Status};
-use crate::results::items;
+use crate::results::{done_tasks, items};
 use crate::task::{Progress, Task};
 use serde_json::Value;
 
@@ -88,6 +88,9 @@ impl Turn<'_> {
     /// Returns the number of messages that a step needs, or why its list is invalid.
     pub(crate) fn count_tasks(&self, at: usize) -> Result<usize, String> {
         let Some(list) = self.definition.steps[at].each else { return Ok(1) };
+        if self.definition.steps[list].each.is_some() {
+            return Ok(done_tasks(self.instance, list).len());
+        }
         match items(self.definition, self.instance, (list, false))?.len() {
             count @ ..=ITEMS_MAX => Ok(count),
             _ => Err(format!("the list has more than {ITEMS_MAX} items")),

@@ -21,10 +21,12 @@ impl Turn<'_> {
         let (attempt, message) = (state.attempt, state.message());
         let step = &self.definition.steps[at];
         let may_exist = match state.progress {
-            Progress::Done | Progress::Timed | Progress::Caught => false,
+            Progress::Done | Progress::Timed | Progress::Caught | Progress::Recalled => false,
             Progress::Sent | Progress::Failed => message.is_some() || step.starts_workflow(),
             // The server may have ended after the message arrived, and before it noted that.
-            Progress::Due | Progress::Leaving | Progress::Refused => step.work.queue().is_some(),
+            Progress::Due | Progress::Leaving | Progress::Refused | Progress::Held => {
+                step.work.queue().is_some()
+            }
         };
         if may_exist {
             self.add_withdrawal(Withdrawal::new((at, task), attempt, message));

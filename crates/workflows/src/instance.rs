@@ -357,6 +357,12 @@ impl Instance {
         &mut self.steps[step].tasks[task]
     }
 
+    /// Returns true if an attempt waits until its message has left its queue.
+    pub fn is_recalled(&self, (step, task): (usize, usize), attempt: u32) -> bool {
+        let task = self.steps.get(step).and_then(|it| it.tasks.get(task));
+        task.is_some_and(|it| it.attempt == attempt && it.progress == Progress::Recalled)
+    }
+
     /// Returns true if the instance has this part.
     pub fn has(&self, part: Part) -> bool {
         match part {

@@ -16,6 +16,7 @@
 //! | `attempts` | what failures, timeouts, retries and cancellation change |
 //! | `results` | the results of steps, as later steps and callers get them |
 //! | `messages` | the messages that steps become |
+//! | `long` | the payloads that are too long for a message |
 //! | `headers` | the headers that a step or a schedule may give its messages |
 //! | `arrived` | what the messages in the queue of a workflow mean |
 //! | `workflow` | all instances of one workflow |
@@ -39,6 +40,8 @@ mod given;
 mod headers;
 #[cfg(feature = "engine")]
 mod instance;
+#[cfg(feature = "engine")]
+mod long;
 #[cfg(feature = "engine")]
 mod messages;
 #[cfg(feature = "engine")]
@@ -68,6 +71,8 @@ pub use headers::{check_headers, task_of_call};
 #[cfg(feature = "engine")]
 pub use instance::{Origin, Shed, replace_queues};
 #[cfg(feature = "engine")]
+pub use long::LongPayload;
+#[cfg(feature = "engine")]
 pub use messages::fingerprint;
 #[cfg(feature = "engine")]
 pub use packed::{RUN_BYTES, packed_ids};
@@ -77,7 +82,7 @@ pub use size::{Size, tree_bytes};
 pub use task::{Stored, Trouble};
 #[cfg(feature = "engine")]
 pub use workflow::{
-    Change, Inquiry, Question, Refused, SHED_BYTES_MIN, Send, Ticket, Workflow, part_hash,
+    Change, Inquiry, Question, Refused, Room, SHED_BYTES_MIN, Send, Ticket, Workflow, part_hash,
 };
 
 /// The ending of the names of queues that belong to workflows.

@@ -18,10 +18,11 @@ use ringway_protocol::{Attribute, record};
 
 use crate::SUFFIX;
 use crate::advance::Now;
-use crate::definition::{At, Definition, PRIORITY_MAX, Step};
+use crate::definition::{At, Definition, Step};
 use crate::headers::HEADER_BYTES;
 use crate::instance::{Caller, Instance, Origin, Stage, Status};
-use crate::results::{call_of, items, moment_in, outcome, result, result_bytes};
+use crate::long::LongPayload;
+use crate::results::{append_item, call_of, done_tasks, item, items, moment_in, outcome, result};
 use crate::show::{failure, reason};
 
 /// Longest id of an instance.
@@ -55,7 +56,7 @@ pub struct Outgoing {
     pub queue: String,
     pub record: Vec<u8>,
     /// The payload, if it is too long for the record.
-    pub blob: Vec<u8>,
+    pub long: Option<LongPayload>,
     /// Whether it goes to the caller of the instance.
     pub is_answer: bool,
 }
@@ -74,7 +75,10 @@ pub fn wait(
     let Some(step) = definition.steps.get(at) else { return Ok(None) };
     let at_ms = match step.at {
         Some(At::Ms(at_ms)) => at_ms,
-        Some(At::Result(step)) => moment_in(&result(definition, instance, step))?,
+        Some(At::Result(step)) => {
+            let time = result((definition, instance), step, PAYLOAD_BYTES_MAX);
+            moment_in(&time.ok_or("the result with its time is longer than 64 KiB")?)?
+        }
         None => 0,
     };
     let delay_ms = if attempt == 1 { step.delay_ms } else { step.pause_before(attempt) };
@@ -84,37 +88,66 @@ pub fn wait(
     Ok((delay_ms > 0).then_some((now.ms + delay_ms, 0)))
 }
 
-/// Returns the payload of a task.
+/// Returns the payload of a task, or `None` if that is a list of results with more than
+/// `bytes_max`.
 pub fn payload(
     (definition, instance): (&Definition, &Instance),
     (at, task): (usize, usize),
+    bytes_max: usize,
     lists: &mut Lists,
-) -> Result<Vec<u8>, String> {
-    Ok(match (definition.steps[at].each, definition.steps[at].input) {
-        (Some(list), _) => {
-            // A task has to tell the text "3" from the number.
-            let step = &definition.steps[at];
-            let list = (list, step.task.is_some() || step.has_json_items);
-            let items = match lists.entry(list) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(items(definition, instance, list)?),
-            };
-            items.get(task).ok_or("the list has become shorter")?.clone()
+) -> Result<Option<Vec<u8>>, String> {
+    const SHORTER: &str = "the list has become shorter";
+    let step = &definition.steps[at];
+    // A task has to tell the text "3" from the number.
+    let as_json = step.task.is_some() || step.has_json_items;
+    let has_items = |at: usize| definition.steps[at].each.is_some();
+    Ok(match (step.each, step.input) {
+        (Some(list), _) if has_items(list) => {
+            let mut json = Vec::new();
+            append_item(&mut json, done_tasks(instance, list).get(task).ok_or(SHORTER)?);
+            Some(item(&definition.steps[list].name, &json, as_json)?)
         }
-        (None, Some(step)) => result(definition, instance, step).into_owned(),
-        (None, None) => instance.input.to_vec(),
+        (Some(list), _) => {
+            let items = match lists.entry((list, as_json)) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(items(definition, instance, (list, as_json))?),
+            };
+            Some(items.get(task).ok_or(SHORTER)?.clone())
+        }
+        (None, Some(from)) => {
+            let bytes_max = if has_items(from) { bytes_max } else { usize::MAX };
+            result((definition, instance), from, bytes_max).map(Into::into)
+        }
+        (None, None) => Some(instance.input.to_vec()),
     })
 }
 
+/// Returns the payload of a task's message, and the long payload if it needs one instead.
+fn contents(
+    of: (&Definition, &Instance),
+    place: (usize, usize),
+    lists: &mut Lists,
+) -> Result<(Vec<u8>, Option<LongPayload>), String> {
+    let step = &of.0.steps[place.0];
+    let long = match (payload(of, place, PAYLOAD_BYTES_MAX, lists)?, step.task.as_deref()) {
+        (None, task) => LongPayload::join(of.1, step.input.ok_or(TOO_LONG)?, task),
+        (Some(mut payload), task) => {
+            task.into_iter().for_each(|name| payload = call_of(name, &payload));
+            if payload.len() <= PAYLOAD_BYTES_MAX {
+                return Ok((payload, None));
+            }
+            LongPayload::whole(payload)
+        }
+    };
+    // An instance does not take a blob as its input.
+    if step.starts_workflow() { Err(TOO_LONG.into()) } else { Ok((Vec::new(), Some(long))) }
+}
+
 /// Returns the message for a task that is due. Fails with the reason why there can be none.
-///
-/// While `lacks_room`, a later step passes the first steps that wait in its queue. Their results
-/// would only need more room, and it is the ends of instances that give room back.
 pub fn message(
     (definition, instance): (&Definition, &Instance),
     (id, flow): (&str, &str),
     (at, task): (usize, usize),
-    lacks_room: bool,
     lists: &mut Lists,
 ) -> Result<Outgoing, String> {
     let Some(step) = definition.steps.get(at) else {
@@ -151,23 +184,15 @@ pub fn message(
     let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
     let own = step.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
     attributes.extend(headers.chain(own).map(|(name, value)| Attribute::Header { name, value }));
-    let is_before = |it: &Step| it.is_first() && it.work.queue() == step.work.queue();
-    let passes =
-        lacks_room && child.is_none() && !step.is_first() && definition.steps.iter().any(is_before);
-    let priority = (step.priority.unwrap_or(*priority) + u8::from(passes)).min(PRIORITY_MAX);
-    let mut payload = payload((definition, instance), (at, task), lists)?;
-    if let Some(name) = &step.task {
-        payload = call_of(name, &payload);
-    }
-    // An instance does not take a blob as its input.
-    let is_long = payload.len() > PAYLOAD_BYTES_MAX && child.is_none();
-    let blob = if is_long { std::mem::take(&mut payload) } else { Vec::new() };
+    let priority = step.priority.unwrap_or(*priority);
+    let (payload, long) = contents((definition, instance), (at, task), lists)?;
     attributes.extend((priority > 0).then_some(Attribute::Priority(priority)));
     let bytes = |attribute: &Attribute<'_>| match attribute {
         Attribute::Header { name, value } => HEADER_BYTES + name.len() + value.len(),
         _ => ATTRIBUTE_BYTES + 1,
     };
-    let used = attributes.iter().map(bytes).sum::<usize>() + usize::from(is_long) * BLOB_BYTES;
+    let used =
+        attributes.iter().map(bytes).sum::<usize>() + usize::from(long.is_some()) * BLOB_BYTES;
     // An instance gets only the payload of its message.
     let results = match &child {
         None => results((definition, instance), at, ATTRIBUTES_BYTES_MAX.saturating_sub(used))?,
@@ -176,7 +201,7 @@ pub fn message(
     attributes.extend(results.iter().map(|(name, value)| Attribute::Header { name, value }));
     attributes.extend(child.as_ref().map(|child| Attribute::Key(child.as_bytes())));
     let queue = step.work.queue().ok_or("the step has no queue")?;
-    Ok(Outgoing { blob, ..write(queue, &attributes, &payload)? })
+    Ok(Outgoing { long, ..write(queue, &attributes, &payload)? })
 }
 
 /// Returns the `timeout` of a step as the time limit of its jobs, if workers may interrupt them
@@ -249,7 +274,7 @@ fn write(queue: &str, attributes: &[Attribute<'_>], payload: &[u8]) -> Result<Ou
     }
     let mut bytes = Vec::with_capacity(USUAL_HEADERS_BYTES + payload.len());
     record::write(&mut bytes, attributes, payload);
-    Ok(Outgoing { queue: queue.to_owned(), record: bytes, blob: Vec::new(), is_answer: false })
+    Ok(Outgoing { queue: queue.to_owned(), record: bytes, long: None, is_answer: false })
 }
 
 /// Returns the headers with the results of earlier steps, and one that names the results that are
@@ -265,15 +290,13 @@ fn results(
     let fits = |header: &_| bytes(header) <= ATTRIBUTE_BYTES + ATTRIBUTE_VALUE_BYTES_MAX;
     for from in step.results.iter().filter(|from| instance.steps[**from].stage == Stage::Done) {
         let name = &*definition.steps[*from].name;
-        if result_bytes(instance, *from) > ATTRIBUTE_VALUE_BYTES_MAX {
+        let Some(value) = result((definition, instance), *from, ATTRIBUTE_VALUE_BYTES_MAX) else {
             omitted.push(name);
             continue;
-        }
-        let value = result(definition, instance, *from);
+        };
         let is_optional =
             value.len() >= SHORT_RESULT_BYTES || [step.input, step.each].contains(&Some(*from));
-        let header = (value.len() <= ATTRIBUTE_VALUE_BYTES_MAX)
-            .then(|| ([RESULT, name].concat(), value.into_owned()));
+        let header = Some(([RESULT, name].concat(), value.into_owned()));
         match header.filter(|header| fits(header) || !is_optional) {
             Some(header) => headers.push(header),
             None => omitted.push(name),
@@ -298,8 +321,10 @@ fn end(
     task: usize,
     (id, flow): (&str, &str),
 ) -> Result<Outgoing, String> {
+    const TOO_LONG: &[u8] = b"the result is longer than 64 KiB";
     let (mut payload, mut has_failed) = match instance.status {
-        Status::Done => (outcome(definition, instance), false),
+        Status::Done => outcome((definition, instance), PAYLOAD_BYTES_MAX)
+            .map_or_else(|| (TOO_LONG.to_vec(), true), |result| (result, false)),
         Status::Cancelled => {
             // Otherwise a client has cancelled it, and its parent must not start another one.
             let steps = &instance.steps[..definition.steps.len()];
@@ -310,7 +335,7 @@ fn end(
         _ => (reason(definition, instance).unwrap_or_default().into_bytes(), true),
     };
     if payload.len() > PAYLOAD_BYTES_MAX {
-        (payload, has_failed) = (b"the result is longer than 64 KiB".to_vec(), true);
+        (payload, has_failed) = (TOO_LONG.to_vec(), true);
     }
     if task == 0 {
         return answer(

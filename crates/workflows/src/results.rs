@@ -12,23 +12,30 @@ use crate::task::{Progress, Task};
 use crate::times::moment_ms;
 use crate::words::fields;
 
-/// Returns the items of the result of a step, which must be a list. A text is passed as its
-/// characters, every other item as it is written. With `as_json`, so does a text.
+/// The end of the payload that calls a task.
+pub const CALL_END: &[u8] = b"]}";
+
+/// Returns the items of the result of a step without items, which must be a list. A text is passed
+/// as its characters, every other item as it is written. With `as_json`, so does a text.
 pub fn items(
     definition: &Definition,
     instance: &Instance,
     (step, as_json): (usize, bool),
 ) -> Result<Vec<Vec<u8>>, String> {
-    let (list, name) = (result(definition, instance, step), &definition.steps[step].name);
-    let items = list_in(&list)
+    let (list, name) = (single_result(instance, step), &definition.steps[step].name);
+    let items = list_in(list)
         .map_err(|why| format!("the result of step '{name}' is no list in JSON: {why}"))?;
-    let item = |item: &RawValue| match item.get() {
-        text if text.starts_with('"') && !as_json => serde_json::from_str(text)
-            .map(String::into_bytes)
-            .map_err(|why| format!("a text in the result of step '{name}' is invalid: {why}")),
-        other => Ok(other.into()),
-    };
-    items.into_iter().map(item).collect()
+    items.into_iter().map(|it| item(name, it.get().as_bytes(), as_json)).collect()
+}
+
+/// Returns an item of the result of the step with this name as a payload.
+pub fn item(name: &str, json: &[u8], as_json: bool) -> Result<Vec<u8>, String> {
+    if as_json || !json.starts_with(b"\"") {
+        return Ok(json.into());
+    }
+    serde_json::from_slice(json)
+        .map(String::into_bytes)
+        .map_err(|why| format!("a text in the result of step '{name}' is invalid: {why}"))
 }
 
 /// Returns the items of a list in JSON, as they are written.
@@ -48,20 +55,52 @@ pub fn result_bytes(instance: &Instance, step: usize) -> usize {
     instance.steps[step].tasks.iter().map(|task| task.text.trim_ascii().len()).sum()
 }
 
-/// Returns the result of a step. With a message for each item, it is the list of their results.
-pub fn result<'a>(definition: &Definition, instance: &'a Instance, step: usize) -> Cow<'a, [u8]> {
+/// Returns the tasks that have the result of a step.
+pub fn done_tasks(instance: &Instance, step: usize) -> &[Task] {
     let state = &instance.steps[step];
     // Other steps may have an error, or a result that came before they were skipped.
-    let tasks = if state.stage == Stage::Done { &state.tasks[..] } else { &[] };
+    if state.stage == Stage::Done { &state.tasks } else { &[] }
+}
+
+fn single_result(instance: &Instance, step: usize) -> &[u8] {
+    done_tasks(instance, step).first().map_or(&[], |task| &task.text)
+}
+
+/// Returns the result of a step, unless it has more than `bytes_max`. With a message for each item,
+/// it is the list of their results.
+pub fn result<'a>(
+    (definition, instance): (&Definition, &'a Instance),
+    step: usize,
+    bytes_max: usize,
+) -> Option<Cow<'a, [u8]>> {
     if definition.steps[step].each.is_none() {
-        return Cow::Borrowed(tasks.first().map_or(&[][..], |task| &task.text));
+        return Some(single_result(instance, step))
+            .filter(|it| it.len() <= bytes_max)
+            .map(Into::into);
     }
-    let json = |Task { progress, text, .. }: &Task| match progress {
+    let tasks = done_tasks(instance, step);
+    if !tasks.is_empty() && result_bytes(instance, step) > bytes_max {
+        return None;
+    }
+    let mut list = vec![b'['];
+    for (index, task) in tasks.iter().enumerate() {
+        list.extend((index > 0).then_some(b','));
+        append_item(&mut list, task);
+        if list.len() >= bytes_max {
+            return None;
+        }
+    }
+    list.push(b']');
+    Some(list.into())
+}
+
+/// Appends the result of an item as JSON.
+pub fn append_item(out: &mut Vec<u8>, Task { progress, text, .. }: &Task) {
+    let json = match progress {
         Progress::Caught => Json::Error { error: String::from_utf8_lossy(text).into() },
         _ => Json::of(text),
     };
-    let results: Vec<Json> = tasks.iter().map(json).collect();
-    Cow::Owned(serde_json::to_vec(&results).expect("texts are written to memory"))
+    serde_json::to_writer(out, &json).expect("texts are written to memory");
 }
 
 /// Returns the steps whose results are the result of an instance. Reminders never change them,
@@ -78,28 +117,36 @@ pub fn last_steps(definition: &Definition, instance: &Instance) -> Vec<usize> {
 }
 
 /// Returns the result of an instance: that of its last step. If several steps are the last ones,
-/// it is an object with their results.
-pub fn outcome(definition: &Definition, instance: &Instance) -> Vec<u8> {
-    let last = last_steps(definition, instance);
+/// it is an object with their results. Returns `None` if it has more than `bytes_max`.
+pub fn outcome(of: (&Definition, &Instance), bytes_max: usize) -> Option<Vec<u8>> {
+    let last = last_steps(of.0, of.1);
     if let [last] = last[..] {
-        return result(definition, instance, last).into_owned();
+        return result(of, last, bytes_max).map(Cow::into_owned);
     }
-    let named =
-        |at: usize| (&definition.steps[at].name, Json::of(&result(definition, instance, at)));
-    let results: std::collections::BTreeMap<_, _> = last.into_iter().map(named).collect();
-    serde_json::to_vec(&results).expect("texts are written to memory")
+    let (mut results, mut left) = (std::collections::BTreeMap::new(), bytes_max);
+    for at in last {
+        let result = result(of, at, left)?;
+        left = left.saturating_sub(result.len());
+        results.insert(&of.0.steps[at].name, Json::of(&result));
+    }
+    let object = serde_json::to_vec(&results).expect("texts are written to memory");
+    Some(object).filter(|it| it.len() <= bytes_max)
 }
 
 /// Returns the payload that calls a task of `ringway.Tasks` with one argument, or with none for an
 /// empty payload.
 pub fn call_of(task: &str, payload: &[u8]) -> Vec<u8> {
-    #[derive(Serialize)]
-    struct Call<'a> {
-        task: &'a str,
-        args: Vec<Json>,
+    let mut call = call_start(task);
+    if !payload.is_empty() {
+        serde_json::to_writer(&mut call, &Json::of(payload)).expect("texts are written to memory");
     }
-    let args = Vec::from_iter((!payload.is_empty()).then(|| Json::of(payload)));
-    serde_json::to_vec(&Call { task, args }).expect("texts are written to memory")
+    call.extend(CALL_END);
+    call
+}
+
+/// Returns the part of that payload before its argument.
+pub fn call_start(task: &str) -> Vec<u8> {
+    format!(r#"{{"task":{},"args":["#, serde_json::Value::from(task)).into_bytes()
 }
 
 /// A result within JSON: as it is if it is JSON, otherwise as a text, or as `{"base64": "…"}` if it

@@ -1,9 +1,9 @@
 //! Describes instances to clients.
 
 use crate::definition::Definition;
-use crate::instance::{Instance, Stage, Status};
-use crate::results::{last_steps, outcome, result, result_bytes};
-use crate::task::{Progress, Task, Trouble};
+use crate::instance::{Instance, Part, Stage, Status};
+use crate::results::{last_steps, outcome, result};
+use crate::task::{ENCODED_BYTES, Progress, Task, Trouble};
 use crate::words::{State, StepState, fields};
 
 /// Most bytes of a description in JSON, which has to fit a frame.
@@ -31,20 +31,50 @@ pub fn brief(workflow: &str, id: &str, (definition, instance): (&Definition, &In
 pub fn whole(workflow: &str, id: &str, of: (&Definition, &Instance)) -> State {
     let (definition, instance) = of;
     let (input, input_base64) = fields(&instance.input);
-    let steps = (0..definition.steps.len()).map(|at| step(of, at)).collect();
+    let (shown, bytes) = shown_steps(of);
+    let steps = (0..definition.steps.len()).map(|at| step(of, at, shown[at])).collect();
     let mut state = State { input, input_base64, steps, ..brief(workflow, id, of) };
-    let bytes = |at| result_bytes(instance, at);
-    let is_short = |bytes: usize| bytes <= STATE_BYTES_MAX;
     if instance.status == Status::Done
-        && is_short(last_steps(definition, instance).into_iter().map(bytes).sum())
+        && last_steps(definition, instance).into_iter().all(|at| shown[at])
+        && let Some(result) = outcome(of, STATE_BYTES_MAX)
     {
-        (state.result, state.result_base64) = fields(&outcome(definition, instance));
+        (state.result, state.result_base64) = fields(&result);
     }
     // A result can appear twice, and the other half of the room is for all else.
-    if !is_short(4 * ESCAPE_BYTES * (0..definition.steps.len()).map(bytes).sum::<usize>()) {
+    if 4 * ESCAPE_BYTES * bytes > STATE_BYTES_MAX {
         shorten(&mut state);
     }
     state
+}
+
+/// Returns for each step whether its result may fit a description, and the bytes of these results.
+/// The others are neither copied nor read from the disk.
+pub fn shown_steps((definition, instance): (&Definition, &Instance)) -> (Vec<bool>, usize) {
+    let steps = &instance.steps[..definition.steps.len()];
+    let held = steps.iter().map(|step| step.tasks.iter().map(|it| it.text.len()).sum::<usize>());
+    let mut bytes = Vec::from_iter(held);
+    for shed in &instance.shed {
+        if let Some(Part::Task(at, _)) = Part::from_number(shed.part)
+            && let Some(bytes) = bytes.get_mut(usize::from(at))
+        {
+            *bytes += (shed.length as usize).saturating_sub(ENCODED_BYTES);
+        }
+    }
+    let mut order = Vec::from_iter((0..steps.len()).filter(|at| steps[*at].stage == Stage::Done));
+    order.sort_by_key(|at| bytes[*at]);
+    let (mut shown, mut sum) = (vec![false; steps.len()], 0);
+    for at in order {
+        sum += bytes[at];
+        shown[at] = sum <= STATE_BYTES_MAX;
+    }
+    // The result of the instance is left out last.
+    if sum > STATE_BYTES_MAX && instance.status == Status::Done {
+        let last = last_steps(definition, instance);
+        let fits = last.iter().map(|at| bytes[*at]).sum::<usize>() <= STATE_BYTES_MAX;
+        last.into_iter().for_each(|at| shown[at] |= fits);
+    }
+    let sum = bytes.iter().zip(&shown).filter(|it| *it.1).map(|it| it.0).sum();
+    (shown, sum)
 }
 
 /// Leaves the longest results out until a description fits a frame, that of the instance last.
@@ -67,13 +97,14 @@ fn shorten(state: &mut State) {
     }
 }
 
-fn step((definition, instance): (&Definition, &Instance), at: usize) -> StepState {
+fn step((definition, instance): (&Definition, &Instance), at: usize, is_shown: bool) -> StepState {
     let (step, state) = (&definition.steps[at], &instance.steps[at]);
     let (mut result_fields, mut reason) = ((None, None), state.tasks.iter().find_map(obstacle));
-    if state.stage == Stage::Done && result_bytes(instance, at) > STATE_BYTES_MAX {
-        reason = Some(NOT_SHOWN.into());
-    } else if state.stage == Stage::Done {
-        result_fields = fields(&result(definition, instance, at));
+    if state.stage == Stage::Done {
+        match is_shown.then(|| result((definition, instance), at, STATE_BYTES_MAX)).flatten() {
+            Some(result) => result_fields = fields(&result),
+            None => reason = Some(NOT_SHOWN.into()),
+        }
     }
     let done = state.tasks.iter().filter(|task| task.progress == Progress::Done).count();
     StepState {
@@ -137,6 +168,9 @@ fn obstacle(task: &Task) -> Option<String> {
         (Some(Trouble::ChildStuck), _) => "the instance that it has started is stuck".into(),
         (None, Progress::Refused | Progress::Failed | Progress::Caught) => {
             String::from_utf8_lossy(&task.text).into()
+        }
+        (None, Progress::Held | Progress::Recalled) => {
+            "it is held back until the server has memory and disk for its result".into()
         }
         (None, _) => return None,
     })

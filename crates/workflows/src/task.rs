@@ -6,6 +6,9 @@ use ringway_protocol::{QueueId, Rejection};
 use crate::advance::Now;
 use crate::instance::UNFIT;
 
+/// Bytes of an encoded task before its text.
+pub const ENCODED_BYTES: usize = 16;
+
 /// How far one message of a step is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
@@ -24,6 +27,10 @@ pub enum Progress {
     Timed,
     /// It has failed, and the definition provides for that. Since format 13.
     Caught,
+    /// It waits until the server has room for its result. This is stored as `Due`.
+    Held,
+    /// Its message is being withdrawn for that reason. This is stored as `Due`.
+    Recalled,
 }
 
 impl Progress {
@@ -35,6 +42,7 @@ impl Progress {
     /// Returns true if the message is not in its queue yet.
     pub fn is_unsent(self) -> bool {
         matches!(self, Self::Due | Self::Leaving | Self::Refused | Self::Timed)
+            || matches!(self, Self::Held | Self::Recalled)
     }
 }
 

@@ -7,6 +7,7 @@
 //! | `requests` | carries out the requests of clients |
 //! | `starting` | starts instances, and chooses their ids |
 //! | `sending` | the messages of steps on their way into queues |
+//! | `rationing` | holds steps back while the server has little room |
 //! | `inspecting` | withdraws messages, and finds out whether those of running steps still exist |
 //! | `restoring` | writes the state as changes, and restores it |
 //! | `history` | moves finished instances to the log, and forgets them |
@@ -15,6 +16,7 @@
 mod awaiting;
 mod history;
 mod inspecting;
+mod rationing;
 mod requests;
 mod restoring;
 mod sending;
@@ -31,11 +33,12 @@ use ringway_protocol::record::{CORRELATION, RUN};
 use ringway_protocol::{Code, QueueId, Record, Rejection};
 
 use self::history::PACKED_BYTES_MAX;
+use self::rationing::{Rationing, Standing};
 use self::starting::{Beginning, origin_of};
 use crate::advance::{Now, Turn};
 use crate::arrived::{Arrived, Place};
 use crate::attempts::NOT_NEEDED;
-use crate::definition::Definition;
+use crate::definition::{Definition, Step};
 use crate::instance::{Caller, Instance, Origin, Part, Status};
 use crate::messages::run;
 use crate::packed::Packed;
@@ -156,6 +159,7 @@ struct Marks {
     is_stuck: bool,
     is_watched: bool,
     withdraws: bool,
+    standing: Option<Standing>,
     /// See [`Workflow::open_bytes`].
     open_bytes: u64,
     size: Size,
@@ -182,7 +186,7 @@ impl Marks {
             ended: has_ended.then_some((instance.forget_ms, is_packable)),
             ..Self::default()
         };
-        let mut bytes = INSTANCE_BYTES + instance.input.len();
+        let (mut bytes, mut out, mut is_held) = (INSTANCE_BYTES + instance.input.len(), 0, false);
         for task in instance.steps.iter().flat_map(|step| &step.tasks) {
             bytes += task.text.len();
             if task.progress != Progress::Done {
@@ -191,8 +195,11 @@ impl Marks {
                 marks.alarm_ms = earlier(marks.alarm_ms, wall_ms);
                 marks.is_due |= task.progress == Progress::Due;
                 marks.is_stuck |= is_stuck(instance.status, task);
+                out += u32::from(task.is_out());
+                is_held |= task.progress == Progress::Held;
             }
         }
+        marks.standing = Standing::of(instance, out, is_held);
         Self { open_bytes: if instance.status.is_open() { bytes as u64 } else { 0 }, ..marks }
     }
 }
@@ -212,8 +219,6 @@ pub struct Workflow {
     pub stores_origins: bool,
     /// Whether all hosts can store the payload of a step as a blob. Otherwise such a step fails.
     pub sends_blobs: bool,
-    /// Whether the server is short of memory or disk, so that running instances should end first.
-    pub lacks_room: bool,
     versions: BTreeMap<u32, Version>,
     instances: BTreeMap<Rc<str>, Instance>,
     /// The finished ones among them by their times: those that cannot be packed, and the others.
@@ -246,6 +251,7 @@ pub struct Workflow {
     counts: [u64; Status::ALL.len()],
     open_bytes: u64,
     awaited: awaiting::Awaited,
+    rationing: Rationing,
 }
 
 impl Workflow {
@@ -306,7 +312,9 @@ impl Workflow {
         changed.sort_unstable();
         changed.dedup();
         let mut after = Marks::of(&id, instance);
-        if !changed.is_empty() || (Marks { size: before.size, ..after }) != before {
+        if !changed.is_empty()
+            || (Marks { size: before.size, standing: before.standing, ..after }) != before
+        {
             self.awaited.note_change(&id, &definition, instance);
         }
         let mut bytes = Vec::with_capacity(if changed.is_empty() { 0 } else { USUAL_PART_BYTES });
@@ -330,6 +338,7 @@ impl Workflow {
     fn mark(&mut self, id: &Rc<str>, before: Marks, after: Marks) {
         self.open_bytes = (self.open_bytes + after.open_bytes).saturating_sub(before.open_bytes);
         self.size = self.size + after.size - before.size;
+        self.rationing.mark(id, &before, &after);
         if let Some((at_ms, is_packable)) = before.ended {
             self.ended[usize::from(is_packable)].remove(&(at_ms, id.clone()));
             self.ended_size = self.ended_size - before.size;
@@ -402,18 +411,11 @@ impl Workflow {
 
     /// If a message would end a step, returns the owner of its instance and the queue of the step.
     pub fn step_ended_by(&self, message: &Record<'_>) -> Option<(&str, Option<&str>)> {
-        let (owner, definition, step) = self.find_step_of(message)?;
-        Some((owner, definition.steps[step].work.queue()))
+        let (_, owner, step) = self.find_step_of(message)?;
+        Some((owner, step.work.queue()))
     }
 
-    /// Returns true if a message would end a first step that other steps follow.
-    pub fn is_opened_by(&self, message: &Record<'_>) -> bool {
-        self.find_step_of(message).is_some_and(|(_, Definition { steps, .. }, step)| {
-            steps[step].is_first() && steps.iter().any(|it| it.after.contains(&step))
-        })
-    }
-
-    fn find_step_of(&self, message: &Record<'_>) -> Option<(&str, &Definition, usize)> {
+    fn find_step_of<'m>(&self, message: &Record<'m>) -> Option<(Place<'m>, &str, &Step)> {
         let place = match Arrived::read(message) {
             Arrived::Nothing | Arrived::Start { .. } => return None,
             Arrived::Result(it, _) | Arrived::Failed(it, _) | Arrived::Ended(it, _) => it,
@@ -423,7 +425,7 @@ impl Workflow {
             None => self.packed.get(place.id).map(|row| (row.version, row.owner))?,
         };
         let definition = self.versions[&version].definition.as_ref()?;
-        Some((owner, definition, definition.find(place.step)?))
+        Some((place, owner, &definition.steps[definition.find(place.step)?]))
     }
 
     /// Follows a step that has returned from the dead letters to the place in the payload of
@@ -493,7 +495,8 @@ impl Workflow {
             self.alarms.first().map(|(at_ms, _)| now.ms + at_ms.saturating_sub(now.wall_ms));
         let inspection = (!self.watched.is_empty()).then_some(self.inspection.0);
         let packing = self.has_unpacked().then_some(now.ms + PACK_AGAIN_MS);
-        [wake, alarm, inspection, packing, self.packed.next_ms()].into_iter().flatten().min()
+        let (forgetting, rationing) = (self.packed.next_ms(), self.rationing.next_ms(now));
+        [wake, alarm, inspection, packing, forgetting, rationing].into_iter().flatten().min()
     }
 
     /// Ends waits and steps that take too long, and deletes instances that ended long ago: at most
@@ -568,6 +571,7 @@ impl Workflow {
         self.due.pop_first();
         self.stuck.pop_first();
         self.refused.pop_first();
+        self.rationing.discard_one();
         self.ended.iter_mut().for_each(|it| _ = it.pop_first());
         self.packed.discard_some();
         self.instances.pop_first().is_some()
@@ -575,6 +579,7 @@ impl Workflow {
 }
 
 pub use inspecting::{Inquiry, Question};
+pub use rationing::Room;
 pub use sending::{Send, Ticket};
 pub use shedding::{SHED_BYTES_MIN, part_hash};
 

@@ -11,6 +11,7 @@ mod owners;
 mod parking;
 mod prepare;
 mod receives;
+mod room;
 mod series;
 mod settings;
 pub(crate) mod survey;
@@ -126,6 +127,7 @@ pub struct Performer {
     pub not_stored: Option<Rejection>,
     /// Which other requests a full disk has no room for.
     pub(crate) shortage: Shortage,
+    pub(crate) room: room::LastRoom,
     /// True if the replies that were written since the last [`Performer::take_position`] report no
     /// change that has to be committed first. The caller sets it to true before it performs a
     /// request, and a request that needs a commit resets it.
@@ -233,6 +235,7 @@ impl Performer {
             forwards: Vec::new(),
             withdrawn: Vec::new(),
             not_stored: None,
+            room: room::LastRoom::default(),
             shortage: Shortage::Nothing,
             needs_no_commit: false,
             gathered: Gathered::default(),

@@ -344,6 +344,10 @@ impl<W: World> Shard<W> {
             let asker = Asker { origin: answer.origin, wait_bytes: 0, may_pin: here };
             if here {
                 self.answer_here(asker, &answer);
+                // A workflow handles its messages at once, and asks for more.
+                if is_for_workflows(asker.origin) && !self.has_time() {
+                    break;
+                }
             } else {
                 let AnswerEffect { ends_request, released } =
                     AnswerEffect::of(&answer, self.config.shard);

@@ -152,6 +152,7 @@ impl<W: World> Shard<W> {
             history.gauges[1].settles_ns.get_or_insert(now.ns + FREED_NS);
         }
         let [bytes, used, lacking] = archive.room_for_history(proposer.is_some(), is_full);
+        performer.room.disk_bytes = bytes;
         let [least, most] = HISTORY_KEPT_DISK_BYTES;
         [
             memory,

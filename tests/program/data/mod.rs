@@ -5,6 +5,7 @@ mod deleted;
 mod disks;
 mod full;
 pub mod history;
+mod instances;
 mod killed;
 mod large;
 mod levels;

@@ -60,7 +60,7 @@ fn an_empty_cluster_is_small_and_accepts_a_long_message() {
 }
 
 /// Returns the program with a data directory on a new volume with these options of tmpfs.
-fn on_volume(data: &Data, options: &str) -> Command {
+pub fn on_volume(data: &Data, options: &str) -> Command {
     let line = format!(r#"mount -t tmpfs -o {options} tmpfs "$RINGWAY_DATA" && exec "$@""#);
     let mut command = without_settings(Command::new("unshare"));
     command.args(["--map-root-user", "--mount", "sh", "-c", &line, "sh"]);

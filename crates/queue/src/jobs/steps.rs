@@ -68,6 +68,7 @@ impl Store {
             let sequences = messages.iter().map(|message| message.sequence);
             self.remove_as(messages[0].queue, sequences, Ending::Withdrawn).ok();
         }
+        self.forget_withdrawn(questions);
         let held = self.held(questions.iter().filter_map(|question| question.message));
         let mut answer = |question: &StepQuestion<'_>| {
             let message = question.message.map(|message| (message.queue, message.sequence));
@@ -87,6 +88,16 @@ impl Store {
             }
         };
         questions.iter().map(&mut answer).collect()
+    }
+
+    /// Keeps withdrawn messages from being taken for those that their workflows send again.
+    fn forget_withdrawn(&mut self, questions: &[StepQuestion<'_>]) {
+        let withdrawn = questions.iter().filter(|it| it.withdraws).filter_map(|it| it.message);
+        let withdrawn = BTreeSet::from_iter(withdrawn.map(|it| (it.queue, it.sequence)));
+        for queue in BTreeSet::from_iter(withdrawn.iter().map(|it| it.0)) {
+            let earlier = self.steps.earlier.get_mut(&queue).into_iter();
+            earlier.for_each(|it| it.retain(|_, at| !withdrawn.contains(&(queue, *at))));
+        }
     }
 
     /// Removes a message from the groups for which it waits, and lets it end when it returns from
@@ -235,6 +246,8 @@ pub struct StepQuestion<'a> {
     pub withdraws: bool,
     /// Whether a worker that has begun it should stop.
     pub stops: bool,
+    /// Whether the child may use the last room of the server, as its parent does.
+    pub urges: bool,
 }
 
 impl Queue {

@@ -4,12 +4,14 @@
 //! The workflow itself is in the crate `ringway-workflows`. This module stores its changes with
 //! those of the queues, wakes it when it is due, and lets it wait for the messages of its queue.
 
-use ringway_protocol::request::{Put, Take};
-use ringway_protocol::{Code, FullPolicy, GroupId, QueueId, QueueOptions, Record, Rejection};
+use ringway_protocol::request::{Put, Range, Ranges, Settle, Take};
+use ringway_protocol::{
+    Code, FullPolicy, GroupId, LeaseId, QueueId, QueueOptions, Record, Rejection,
+};
 use ringway_workflows::words::{Ask, Start, Wait};
 use ringway_workflows::{
-    Change as Part, Inquiry, Now as Clocks, Origin as InstanceOrigin, Question, Refused, SUFFIX,
-    Send, Shed, Stored, Ticket, Trouble, Workflow,
+    Change as Part, Inquiry, LongPayload, Now as Clocks, Origin as InstanceOrigin, Question,
+    Refused, Room, SUFFIX, Send, Shed, Stored, Ticket, Trouble, Workflow,
 };
 
 use super::steps::StepQuestion;
@@ -22,6 +24,7 @@ use crate::origin::Origin;
 use crate::state::caller::is_progress;
 use crate::state::catalog::NO_SUCH_QUEUE;
 use crate::state::groups::GroupSlot;
+use crate::state::leases::End;
 use crate::state::placements::Stored as Receipt;
 use crate::state::quota::Leeway;
 use crate::state::waits::Asks;
@@ -38,6 +41,11 @@ const QUIET_MS: u64 = 10_000;
 const INSTANCES_PER_CALL_MAX: usize = 64;
 /// Maximum number of messages that a workflow gets at once.
 const MESSAGES_PER_TAKE: u32 = 256;
+/// Messages in the queue of a workflow that start their instances however little room there is.
+const FEW_STARTS: u64 = 16;
+/// Starts that have to wait are read again after a second, and one more for each of these amounts.
+const DEFERRED_PER_SECOND: u64 = 100_000;
+const DEFERRED_BYTES_PER_SECOND: u64 = 32 << 20;
 
 const NO_WORKFLOW_NAME: &str = "the name of a workflow's queue ends with .flow";
 const MIGHT_DROP: Rejection = Rejection::new(
@@ -121,6 +129,9 @@ impl Store {
         if entry.awaits_results {
             return Ok(());
         }
+        // Starts that were accepted earlier can need far more room as instances.
+        let may_defer =
+            entry.workflow.refuses_starts() && self.catalog.get(queue)?.logs.live() > FEW_STARTS;
         let take = Take {
             queue,
             messages_max: MESSAGES_PER_TAKE,
@@ -128,7 +139,7 @@ impl Store {
             wait_ms: 0,
             lease_ms: 0,
             group: GroupId::DEFAULT,
-            acknowledged: true,
+            acknowledged: !may_defer,
         };
         let found = self.catalog.get_mut(queue)?;
         let (group, _) = found.groups.find(GroupId::DEFAULT)?;
@@ -137,6 +148,33 @@ impl Store {
         let wait = self.waits.create(Asks::Take(take), GroupSlot { slot, group }, origin);
         entry.awaits_results = true;
         self.arrange(wait);
+        Ok(())
+    }
+
+    /// Settles messages that a workflow has got under a lease. The deferred ones return later, so
+    /// that the results behind them are not held up.
+    pub fn settle_arrivals(
+        &mut self,
+        (queue, lease): (QueueId, LeaseId),
+        are_deferred: &[bool],
+        now: Now,
+    ) -> Result<(), Rejection> {
+        let flow = self.catalog.get(queue)?;
+        let delay_ms = 1_000
+            + flow.logs.live() * 1_000 / DEFERRED_PER_SECOND
+            + flow.held_bytes() * 1_000 / DEFERRED_BYTES_PER_SECOND;
+        let (mut first, mut room, verdicts) = (0, [0; 8], &mut Vec::new());
+        for same in are_deferred.chunk_by(|one, other| one == other) {
+            let ranges = Ranges::one(Range { first, count: same.len() as u32 }, &mut room);
+            let settle = Settle { queue, lease, ranges, delay_ms: 0 };
+            if same[0] {
+                let end = End::Postponed(delay_ms as u32, now);
+                self.end_unacknowledged(&settle, end, now, verdicts)?;
+            } else {
+                self.ack(&settle, now, verdicts)?;
+            }
+            first += same.len() as u32;
+        }
         Ok(())
     }
 
@@ -254,10 +292,31 @@ impl Store {
         self.workflows.all.get(&(queue.slot() as u32))?.workflow.step_ended_by(message)
     }
 
-    /// See [`Workflow::is_opened_by`].
-    pub fn opens_instance(&self, queue: QueueId, message: &Record<'_>) -> bool {
+    /// Returns the workflow of a queue.
+    pub fn workflow(&self, queue: QueueId) -> Option<&Workflow> {
         let entry = self.workflows.all.get(&(queue.slot() as u32));
-        entry.is_some_and(|it| it.workflow.is_opened_by(message))
+        entry.filter(|_| self.has_workflow(queue)).map(|it| &it.workflow)
+    }
+
+    /// Tells a workflow how much room the server has.
+    pub fn set_workflow_room(&mut self, queue: QueueId, mut room: Room) {
+        if self.is_stopped(queue) && self.is_recorded(queue) {
+            // The results that wait on the disk will all come into memory.
+            room.free_bytes = room.free_bytes.saturating_sub(self.held_bytes(queue).unwrap_or(0));
+        }
+        let entry = self.workflows.all.get_mut(&(queue.slot() as u32));
+        entry.into_iter().for_each(|it| it.workflow.set_room(room));
+    }
+
+    /// See [`Workflow::next_piece`].
+    pub fn next_piece(
+        &mut self,
+        queue: QueueId,
+        ticket: &Ticket,
+        long: &mut LongPayload,
+    ) -> Option<Vec<u8>> {
+        self.workflow(queue)?;
+        self.workflows.all.get_mut(&(queue.slot() as u32))?.workflow.next_piece(ticket, long)
     }
 
     /// Lets a workflow follow a step that has returned from the dead letters, or refuses the step.
@@ -316,7 +375,8 @@ impl Store {
                 } else {
                     trouble
                 };
-                if !is_behind || question.withdraws || trouble != Some(Trouble::Gone) {
+                let is_final = question.withdraws && !question.recalls;
+                if !is_behind || is_final || trouble != Some(Trouble::Gone) {
                     workflow.found(&question, trouble, clocks(now), changed);
                 }
             }
@@ -337,9 +397,8 @@ impl Store {
             return Default::default();
         };
         let (flow, is_resumed) = (self.catalog.at(slot).name.as_str(), entry.is_resumed);
-        entry.workflow.lacks_room =
-            self.shortage.is_some() || self.segments.changes.journal.is_full();
         let due = entry.act(queue, &mut self.segments, |workflow, changed| {
+            workflow.recall(clocks(now), changed);
             let sends = is_resumed.then(|| workflow.take_due(flow, clocks(now), changed));
             (workflow.take_withdrawals(flow, clocks(now)), sends.unwrap_or_default())
         });
@@ -389,13 +448,16 @@ impl Store {
         &mut self,
         queue: QueueId,
         id: &str,
-        &StepQuestion { withdraws, stops, .. }: &StepQuestion<'_>,
+        &StepQuestion { withdraws, stops, urges, .. }: &StepQuestion<'_>,
         now: Now,
     ) -> Option<Trouble> {
         let answer = self.with_workflow(queue, now, |workflow, changed| {
             if withdraws {
                 workflow.cancel(id, stops, clocks(now), changed);
                 return Some(Trouble::Gone);
+            }
+            if urges {
+                workflow.urge(id);
             }
             workflow.answer_parent(id)
         });
@@ -531,7 +593,7 @@ impl Store {
             return Load::of_records(vec![run]);
         }
         let entry = self.workflows.all.get(&(queue.slot() as u32));
-        let shed = entry.filter(|_| self.has_workflow(queue))?.workflow.shed_parts(id);
+        let shed = entry.filter(|_| self.has_workflow(queue))?.workflow.wanted_parts(id);
         let run =
             |it: &Shed| StoredRun { key: Key::Part(queue.0, it.hash), first: 0, count: it.length };
         (!shed.is_empty()).then(|| Load::new(shed.iter().map(run).collect()))

@@ -159,6 +159,11 @@ impl Cache {
         self.readers().bytes_max = bytes / 2;
     }
 
+    /// Returns the bytes of memory that could be evicted.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.get()
+    }
+
     pub(crate) fn bytes_max(&self) -> u64 {
         self.bytes_max.get()
     }

@@ -44,6 +44,11 @@ impl Headroom {
         self.used.fetch_add(bytes, Relaxed);
     }
 
+    /// Returns the bytes that are used or claimed.
+    pub fn taken(&self) -> u64 {
+        self.used.load(Relaxed) + self.claimed.load(Relaxed)
+    }
+
     /// Returns the bytes that all queues have promised to their indexes.
     pub fn promised(&self) -> u64 {
         self.promised.load(Relaxed)

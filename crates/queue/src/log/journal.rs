@@ -15,7 +15,7 @@ pub const OWNERS_FORMAT: u16 = 9;
 pub const AGEING_FORMAT: u16 = 13;
 
 /// A result or error of up to so many bytes is short.
-const SHORT_BYTES: usize = 4 << 10;
+pub const SHORT_BYTES: usize = 4 << 10;
 
 /// The positions of the last change of a shard and of its last committed change.
 ///

@@ -30,6 +30,11 @@ impl Store {
 
     #[cold]
     fn ration_in_shortage(&mut self, id: QueueId, group: usize, now: Now) -> u32 {
+        let default = self.catalog.get(id).ok().and_then(|it| it.groups.default_group());
+        if self.has_workflow(id) && default.is_some_and(|it| it.0 == group) {
+            // A workflow needs the results behind the starts that it defers.
+            return u32::MAX;
+        }
         let Self { catalog, leases, rationed, segments, .. } = self;
         let Some(queue) = catalog.get(id).ok().filter(|it| it.groups.get(group).is_some()) else {
             return u32::MAX;

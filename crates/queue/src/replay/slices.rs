@@ -165,11 +165,13 @@ impl<'a> Replay<'a> {
 
 impl Store {
     /// Returns the memory that a checkpoint needs for the largest state that slices cannot divide:
-    /// the producers of one queue, which displace each other. Visits the queues.
+    /// the producers of one queue, which displace each other, or an instance. Visits the queues.
     pub fn undivided_bytes(&self) -> u64 {
         let known = self.catalog.iter().filter_map(|it| Some((it.id, it.memory.as_ref()?)));
         let stored = known.filter(|(id, _)| self.is_recorded(*id));
-        stored.map(|(_, memory)| memory.producers.copy_bytes() as u64).max().unwrap_or(0)
+        let producers = stored.map(|(_, memory)| memory.producers.copy_bytes() as u64);
+        let flows = self.workflows.all.values().filter(|it| it.workflow.sheds);
+        producers.chain(flows.map(|it| it.workflow.largest_bytes())).max().unwrap_or(0)
     }
 }
 

@@ -145,7 +145,7 @@ impl<'a> Caller<'a> {
 const PROGRESS: &[u8] = b"progress";
 
 /// Returns true if the records of a posting report progress.
-pub(crate) fn is_progress(records: Records<'_>) -> bool {
+pub fn is_progress(records: Records<'_>) -> bool {
     records.iter().take(1).any(|first| first.headers().any(|header| header == (PART, PROGRESS)))
 }
 

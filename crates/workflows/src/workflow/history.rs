@@ -34,6 +34,7 @@ impl Workflow {
             + times.map(|it| tree_bytes::<Timed, ()>(it.len().max(1))).sum::<usize>()
             + self.rebuffs.capacity() * size_of::<Send>()
             + self.awaited.heap_bytes()
+            + self.rationing.heap_bytes()
             + self.index.as_ref().map_or(0, |index| index.heap_bytes())
     }
 

@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use super::{Recorder, Workflow};
 use crate::advance::{Now, Turn};
+use crate::definition::Step;
 use crate::instance::Status;
 use crate::messages::{child_id, correlation, fingerprint, run};
 use crate::task::{Progress, Stored, Task, Trouble};
@@ -20,6 +21,9 @@ const INSPECTION_MS: u64 = 1_000;
 const PART_MS: u64 = 50;
 /// Instances of one part. It also ends after the instance that reaches this number of questions.
 const PART_MAX: usize = 256;
+
+/// Children that are urged at once.
+const URGED_MAX: usize = 32;
 
 /// Questions for one queue. The caller passes each answer to [`Workflow::found`].
 #[derive(Clone, Debug)]
@@ -43,9 +47,19 @@ pub struct Question {
     pub withdraws: bool,
     /// Whether a worker that has begun it should stop.
     pub stops: bool,
+    /// Whether the attempt is sent again once its message is gone.
+    pub recalls: bool,
     id: Rc<str>,
     place: (usize, usize),
     attempt: u32,
+}
+
+impl Question {
+    /// Returns true if it only tells a child that its parent is a leader. Such a question names no
+    /// message.
+    fn urges(&self) -> bool {
+        self.message.is_none() && !self.withdraws
+    }
 }
 
 /// The questions for each queue.
@@ -77,10 +91,10 @@ impl Workflow {
 
     /// Continues the inspection if that is due, and returns its questions.
     pub fn inspect(&mut self, flow: &str, now: Now) -> Vec<Inquiry> {
+        let (mut questions, mut count) = (self.urge_children(flow, now), 0);
         if now.ms < self.inspection.0 {
-            return Vec::new();
+            return inquiries(questions);
         }
-        let (mut questions, mut count) = (Questions::new(), 0);
         self.inspection.0 = now.ms + PART_MS;
         while count < PART_MAX {
             let after = self.inspection.1.take().map_or(Bound::Unbounded, Bound::Excluded);
@@ -106,6 +120,23 @@ impl Workflow {
         inquiries(questions)
     }
 
+    fn urge_children(&mut self, flow: &str, now: Now) -> Questions {
+        let (mut questions, mut left) = (Questions::new(), URGED_MAX);
+        for id in self.take_urging(now) {
+            self.change(&id, now, &mut |_| (), |turn| {
+                let steps = &turn.definition.steps;
+                let has_child = |at: usize| steps.get(at).is_some_and(Step::starts_workflow);
+                let out = turn.instance.tasks().filter(|(at, it)| has_child(at.0) && it.is_out());
+                for (place, task) in out.take(left) {
+                    turn.ask((&id, flow), (place, task.attempt, None), false, &mut questions);
+                    left -= 1;
+                }
+            });
+        }
+        questions.values_mut().flatten().for_each(|question| question.fingerprint = 0);
+        questions
+    }
+
     /// Notes the answer to a question; `None` if all is well. All results that were in the queue of
     /// the workflow when the answer came must have been passed to [`Workflow::arrive`] before.
     pub fn found(
@@ -116,6 +147,13 @@ impl Workflow {
         record: Recorder<'_>,
     ) {
         let Question { message, withdraws, place, attempt, .. } = *question;
+        // Most answers change nothing, and a change visits all tasks of its instance.
+        let step = self.instances.get(&question.id).and_then(|it| it.steps.get(place.0));
+        let known = step.and_then(|it| it.tasks.get(place.1)).and_then(|it| it.trouble);
+        let is_news = if withdraws { trouble == Some(Trouble::Gone) } else { trouble != known };
+        if !is_news || question.urges() {
+            return;
+        }
         self.change(&question.id, now, record, |turn| {
             let instance = &mut *turn.instance;
             if !withdraws {
@@ -124,10 +162,11 @@ impl Workflow {
                 return task.into_iter().for_each(|task| task.trouble = trouble);
             }
             let before = instance.withdrawals.len();
-            instance.withdrawals.retain(|it| {
-                trouble != Some(Trouble::Gone)
-                    || (it.place, it.attempt, it.message) != (place, attempt, message)
-            });
+            let asked = (place, attempt, message);
+            instance.withdrawals.retain(|it| (it.place, it.attempt, it.message) != asked);
+            if instance.withdrawals.len() < before && instance.is_recalled(place, attempt) {
+                instance.task(place).progress = Progress::Held;
+            }
             // A withdrawal can be repeated, so only the end of the last one is stored.
             if before > 0 && instance.withdrawals.is_empty() {
                 instance.withdrawals = Vec::new();
@@ -179,13 +218,15 @@ impl Turn<'_> {
             },
             |_| 0,
         );
-        let stops = withdraws && (step.stops || self.instance.origin().stops);
+        let recalls = withdraws && self.instance.is_recalled(place, attempt);
+        let stops = withdraws && !recalls && (step.stops || self.instance.origin().stops);
         let question = Question {
             message,
             fingerprint,
             child,
             withdraws,
             stops,
+            recalls,
             id: id.clone(),
             place,
             attempt,

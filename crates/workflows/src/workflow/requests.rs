@@ -18,6 +18,8 @@ use crate::words::{self, Ask, Counts};
 
 /// Most instances on a page.
 const PAGE_MAX: usize = 1_000;
+/// A page ends with the instance whose reason makes those of all reach so many bytes of JSON.
+const REASON_BYTES_MAX: usize = 256 << 10;
 
 impl Workflow {
     /// Carries out a request. `name` is the name of the workflow. Returns the reply.
@@ -190,7 +192,16 @@ impl Workflow {
                 None => ids.next().map(|id| brief(id, &self.instances[id])),
             }
         });
-        let (instances, more) = (all.by_ref().take(most).collect(), all.next().is_some());
+        let (mut instances, mut bytes) = (Vec::new(), 0);
+        while instances.len() < most
+            && bytes < REASON_BYTES_MAX
+            && let Some(state) = all.next()
+        {
+            bytes +=
+                state.stuck.iter().flat_map(serde_json::to_vec).map(|it| it.len()).sum::<usize>();
+            instances.push(state);
+        }
+        let more = all.next().is_some();
         let [running, done, failed, cancelled] = self.counts;
         let stuck = self.stuck.len() as u64;
         words::Page {

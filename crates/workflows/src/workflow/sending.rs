@@ -9,11 +9,16 @@ use super::{Recorder, Workflow};
 use crate::advance::{Now, Turn};
 use crate::definition::Work;
 use crate::instance::{Instance, Part};
+use crate::long::LongPayload;
 use crate::messages::{Lists, Outgoing, TOO_LONG, message, payload, wait};
 use crate::task::{Progress, Stored, Task, Withdrawal};
 
 /// Messages that [`Workflow::take_due`] returns at most.
 const MESSAGES_PER_CALL_MAX: usize = 64;
+/// It also ends with the message that reaches so many bytes.
+const BYTES_PER_CALL_MAX: usize = 256 << 10;
+/// Bytes of the longest list of results that a step which only waits passes on as its own result.
+const PASSED_BYTES_MAX: usize = 1 << 20;
 /// Instances that may try again when a queue takes messages again.
 const RELEASED_MAX: usize = 64;
 /// Instances that are visited to find those.
@@ -28,7 +33,7 @@ pub struct Send {
     /// The message.
     pub record: Vec<u8>,
     /// Its payload, if that is too long for the record. The caller stores it as a blob.
-    pub blob: Vec<u8>,
+    pub long: Option<LongPayload>,
 }
 
 /// Identifies an attempt of a task.
@@ -46,38 +51,61 @@ pub struct Ticket {
 /// What the server allows and needs when messages are written.
 #[derive(Clone, Copy)]
 struct Terms {
-    lacks_room: bool,
+    /// Whether steps have to wait for their turn.
+    holds_back: bool,
     sends_blobs: bool,
+    instance_bytes_max: u64,
 }
 
 impl Workflow {
     /// Returns messages that are due. `flow` is the name of the workflow's queue.
     pub fn take_due(&mut self, flow: &str, now: Now, record: Recorder<'_>) -> Vec<Send> {
         let mut sends = std::mem::take(&mut self.rebuffs);
-        let mut left = MESSAGES_PER_CALL_MAX;
-        let terms = Terms { lacks_room: self.lacks_room, sends_blobs: self.sends_blobs };
-        while left > 0 {
-            let Some(id) = self.due.first().cloned() else { break };
+        let (mut left, mut bytes) = (MESSAGES_PER_CALL_MAX, 0);
+        while left > 0 && bytes < BYTES_PER_CALL_MAX {
+            let (id, progress, most) = match self.due.first() {
+                Some(id) => (id.clone(), Progress::Due, left),
+                None => {
+                    self.choose_leader();
+                    let Some((id, quota)) = self.next_held() else { break };
+                    (id, Progress::Held, quota.min(left as u64) as usize)
+                }
+            };
+            let terms = Terms {
+                holds_back: self.rationing.is_on && progress == Progress::Due,
+                sends_blobs: self.sends_blobs,
+                instance_bytes_max: self.rationing.room.instance_bytes_max,
+            };
             self.change(&id, now, record, |turn| {
-                let tasks = turn.instance.tasks();
-                let due = tasks.filter(|(_, task)| task.progress == Progress::Due).take(left);
-                let due: Vec<_> = due.map(|(place, _)| place).collect();
-                left -= due.len();
+                let due = turn.instance.tasks().filter(|(_, task)| task.progress == progress);
+                let due: Vec<_> = due.take(most).map(|(place, _)| place).collect();
                 let mut lists = Lists::default();
                 for place in due {
+                    left -= 1;
                     match turn.send((&id, flow), place, terms, &mut lists) {
-                        Ok(Some(send)) if !send.blob.is_empty() => {
-                            // A blob takes long to write, so no further instance follows it.
-                            left = 0;
+                        Ok(None) => {}
+                        Ok(Some(send)) => {
+                            bytes += send.record.len();
+                            bytes += send.long.as_ref().map_or(0, |it| it.bytes_min as usize);
                             sends.push(send);
                         }
-                        Ok(send) => sends.extend(send),
                         Err(why) => turn.give_up(place, why.as_bytes()),
+                    }
+                    if bytes >= BYTES_PER_CALL_MAX {
+                        break;
                     }
                 }
             });
         }
+        self.choose_leader();
         sends
+    }
+
+    /// Returns the next bytes of a long payload, or `None` if its attempt has ended.
+    pub fn next_piece(&mut self, ticket: &Ticket, long: &mut LongPayload) -> Option<Vec<u8>> {
+        let instance = self.instances.get_mut(&ticket.id)?;
+        ticket.find(instance)?;
+        Some(long.next_piece(instance))
     }
 
     /// Notes that a message is in its queue, or that its caller is gone.
@@ -168,7 +196,7 @@ impl Workflow {
 
     /// Returns true if messages are due.
     pub fn has_due(&self) -> bool {
-        !self.due.is_empty() || !self.rebuffs.is_empty()
+        !self.due.is_empty() || !self.rebuffs.is_empty() || self.next_held().is_some()
     }
 
     /// Returns true if messages were refused and have to be tried again.
@@ -188,7 +216,8 @@ impl Turn<'_> {
     ) -> Result<Option<Send>, String> {
         // An earlier task of this call may have let the instance continue.
         let state = self.instance.steps[place.0].tasks.get(place.1);
-        let Some(state) = state.filter(|state| state.progress == Progress::Due) else {
+        let Some(state) = state.filter(|it| matches!(it.progress, Progress::Due | Progress::Held))
+        else {
             return Ok(None);
         };
         let (attempt, of) = (state.attempt, (self.definition, &*self.instance));
@@ -200,27 +229,54 @@ impl Turn<'_> {
             return Ok(None);
         }
         if self.definition.steps.get(place.0).is_some_and(|step| step.work == Work::Time) {
-            let result = payload(of, place, lists)?;
+            let result = payload(of, place, PASSED_BYTES_MAX, lists)?.ok_or(
+                "its input is longer than 1 MiB: make it the input of the steps after it instead",
+            )?;
             self.finish(place, attempt, &result);
             return Ok(None);
         }
-        let Outgoing { queue, record, blob, is_answer } =
-            message(of, (id, flow), place, terms.lacks_room, lists)?;
-        if !blob.is_empty() && !terms.sends_blobs {
+        if place.0 < self.outcome() {
+            // It was recalled before a restart.
+            let is_own = |it: &Withdrawal| (it.place, it.attempt) == (place, attempt);
+            let is_recalled = state.progress == Progress::Due
+                && self.instance.withdrawals.iter().any(|it| is_own(it) && it.message.is_some());
+            if is_recalled || terms.holds_back {
+                let progress = if is_recalled { Progress::Recalled } else { Progress::Held };
+                self.instance.task(place).progress = progress;
+                return Ok(None);
+            }
+            self.check_size(place.0, terms.instance_bytes_max)?;
+        }
+        let Outgoing { queue, record, long, is_answer } = message(of, (id, flow), place, lists)?;
+        if long.is_some() && !terms.sends_blobs {
             return Err(format!("{TOO_LONG}: upgrade all hosts, and retry it"));
         }
         self.instance.task(place).progress = Progress::Leaving;
         self.instance.leaving += 1;
         let ticket = Ticket { queue: queue.into(), is_answer, id: id.clone(), place, attempt };
-        Ok(Some(Send { ticket, record, blob }))
+        Ok(Some(Send { ticket, record, long }))
+    }
+
+    /// Fails further items of an instance that would take the room of all others, and still not
+    /// end.
+    fn check_size(&self, at: usize, bytes_max: u64) -> Result<(), String> {
+        let bytes = || self.instance.tasks().map(|(_, it)| it.text.len() as u64).sum::<u64>();
+        if self.definition.steps[at].each.is_none() || bytes() <= bytes_max {
+            return Ok(());
+        }
+        Err(format!(
+            "the results of the instance have more than {} MiB, which is all that the memory and \
+             the disk of the server allow: enlarge them and retry it, or cancel it",
+            bytes_max >> 20
+        ))
     }
 }
 
 impl Send {
     /// An answer that belongs to no instance, and is tried once.
-    pub(super) fn without_task(Outgoing { queue, record, blob, is_answer }: Outgoing) -> Self {
+    pub(super) fn without_task(Outgoing { queue, record, long, is_answer }: Outgoing) -> Self {
         let (queue, id) = (queue.into(), "".into());
-        Self { ticket: Ticket { queue, is_answer, id, place: (0, 0), attempt: 0 }, record, blob }
+        Self { ticket: Ticket { queue, is_answer, id, place: (0, 0), attempt: 0 }, record, long }
     }
 }
 

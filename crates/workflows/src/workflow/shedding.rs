@@ -3,6 +3,7 @@
 
 use super::{Marks, Workflow};
 use crate::instance::{Instance, Part, Shed};
+use crate::show::shown_steps;
 use crate::task::Progress;
 
 /// Bytes of the shortest part that is shed. Shorter ones need less memory than a reference.
@@ -54,22 +55,32 @@ impl Workflow {
         }
     }
 
-    /// Returns true if an instance has shed parts that can be read.
+    /// Returns true if an instance has shed parts that can be read and shown.
     pub fn needs_payloads(&self, id: &str) -> bool {
-        self.instances.get(id).is_some_and(|it| !it.shed.is_empty() && !it.is_damaged)
+        self.instances.get(id).is_some_and(|it| !it.is_damaged) && !self.wanted_parts(id).is_empty()
     }
 
-    /// Returns the parts that an instance has shed.
-    pub fn shed_parts(&self, id: &str) -> &[Shed] {
-        self.instances.get(id).map_or(&[], |instance| &instance.shed)
+    /// Returns the parts that an instance has shed, as far as they fit its description.
+    pub fn wanted_parts(&self, id: &str) -> Vec<Shed> {
+        let Some(instance) = self.instances.get(id).filter(|it| !it.shed.is_empty()) else {
+            return Vec::new();
+        };
+        let definition = self.versions.get(&instance.version).and_then(|it| it.definition.as_ref());
+        let shown = definition.map(|it| shown_steps((it, instance)).0).unwrap_or_default();
+        let is_wanted = |shed: &Shed| match Part::from_number(shed.part) {
+            Some(Part::Task(at, _)) => shown.get(usize::from(at)) != Some(&false),
+            _ => true,
+        };
+        instance.shed.iter().copied().filter(is_wanted).collect()
     }
 
-    /// Gives an instance the encodings of its shed parts, one after the other. `None` means that
+    /// Gives an instance the encodings of its wanted parts, one after the other. `None` means that
     /// they are damaged. Does nothing if these are the parts of an earlier instance with this id.
     pub fn load(&mut self, id: &str, bytes: Option<&[u8]>) {
+        let wanted = self.wanted_parts(id);
         self.resize(id, |instance| {
             let Some(mut bytes) = bytes else { return instance.is_damaged = true };
-            for shed in instance.shed.clone() {
+            for shed in wanted {
                 let encoded = bytes.split_off(..shed.length as usize);
                 let Some(encoded) = encoded.filter(|it| part_hash(id, it) == shed.hash) else {
                     return;

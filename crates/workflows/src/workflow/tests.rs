@@ -3,6 +3,7 @@
 mod branches;
 mod given;
 mod plane;
+mod rationing;
 
 use proptest::prelude::*;
 use ringway_protocol::Attribute;
@@ -309,7 +310,7 @@ proptest! {
     /// instance can be brought to its end.
     #[test]
     fn any_history_can_be_continued(
-        steps in proptest::collection::vec((0u8..15, 0usize..6, 0u8..6), 1..120)
+        steps in proptest::collection::vec((0u8..16, 0usize..6, 0u8..6), 1..120)
     ) {
         let mut plane = Plane::new(GRAPH);
         let results = ["[1,2]", "c", "d", "[\"c\",\"d\"]", "[]", "{}"];
@@ -340,6 +341,10 @@ proptest! {
                 12 if how == 0 => _ = plane.ask(Ask::Cancel(Cancel { id, stop: false })),
                 13 => plane.inspect(),
                 14 => _ = plane.jobs.pop_front(),
+                15 => {
+                    let free_bytes = u64::from(how / 4) << 30;
+                    plane.workflow.set_room(Room { free_bytes, ..Room::default() });
+                }
                 _ => {}
             }
             let marks = |workflow: &Workflow| {

@@ -172,6 +172,8 @@ pub struct Operations {
     /// Operations that continue when this shard has committed a change, oldest first: the journal
     /// position of the change, and the operation's id.
     committing: VecDeque<(u64, u64)>,
+    /// The ids of the operations that continue in the next turn.
+    pausing: Vec<u64>,
     /// Replies to connections of this shard, as entries of a batch.
     pub(crate) home: Vec<u8>,
     /// Replies of this shard to its own operations, as entries of a batch.
@@ -212,6 +214,7 @@ impl Operations {
     pub fn have_work(&self, committed: u64) -> bool {
         !self.home.is_empty()
             || !self.let_go.is_empty()
+            || !self.pausing.is_empty()
             || self.committing.front().is_some_and(|(position, _)| *position <= committed)
             || self.held_replies.front().is_some_and(|(position, _)| *position <= committed)
     }
@@ -231,6 +234,9 @@ impl Operations {
     #[inline]
     pub fn end_turn(&mut self) {
         self.scattered -= std::mem::take(&mut self.spent);
+        while let Some(peer) = self.pausing.pop() {
+            self.committing.push_front((0, peer));
+        }
     }
 
     fn is_full(&self, idles: bool) -> bool {
@@ -477,6 +483,20 @@ impl Operation {
         self.hear(|runner, reply| {
             runner.pass_on(reply.queue, reply.frame);
             Poll::Ready(())
+        })
+        .await;
+    }
+
+    /// Lets the shard do other work, and continues in its next turn.
+    pub async fn next_turn(&self) {
+        let mut has_paused = false;
+        self.until(|runner| {
+            if std::mem::replace(&mut has_paused, true) {
+                return Poll::Ready(());
+            }
+            let peer = runner.call().peer;
+            runner.operations.pausing.push(peer);
+            Poll::Pending
         })
         .await;
     }

@@ -15,6 +15,8 @@ use crate::queue::Posting;
 
 /// The chunks of a step's blob in one request. They fit a frame.
 const CHUNKS_PER_REQUEST: usize = 8;
+/// A payload with more bytes is only written once its queue has said that it has room.
+const ANNOUNCED_BYTES_MIN: u64 = 128 << 10;
 
 impl Runner<'_> {
     /// Passes postings and questions on to other shards, and reports the outcomes to their senders.
@@ -69,7 +71,7 @@ impl Runner<'_> {
     }
 
     /// Puts a step whose payload has to become a blob, and tells its workflow the outcome.
-    fn forward_long_step(&mut self, flow: QueueId, send: Send) {
+    fn forward_long_step(&mut self, flow: QueueId, mut send: Send) {
         if let Err(why) = self.check_room(false) {
             let Performer { stores, now, .. } = self.performer;
             return stores.of(flow).note_step(flow, &send.ticket, Err(why.sentence), *now);
@@ -78,7 +80,7 @@ impl Runner<'_> {
             // As for any other step, its cause has to be safe first.
             operation.committed().await;
             let mut blob = BlobId::NONE;
-            let stored = put_long_step(&operation, &send, &mut blob).await;
+            let stored = put_long_step(&operation, flow, &mut send, &mut blob).await;
             operation.with(|runner| {
                 if blob != BlobId::NONE {
                     // It stays if the step refers to it.
@@ -128,29 +130,46 @@ impl Runner<'_> {
     }
 }
 
-/// Uploads the payload of a step, and then puts its message. Sets `blob` once there is one.
+/// Uploads the payload of a step with one piece in each turn, and then puts its message. Sets
+/// `blob` once there is one.
 async fn put_long_step(
     operation: &Operation,
-    Send { ticket, record, blob: payload }: &Send,
+    flow: QueueId,
+    Send { ticket, record, long }: &mut Send,
     blob: &mut BlobId,
 ) -> Result<Stored, (Code, String)> {
+    let long = long.as_mut().expect("only such steps have an operation of their own");
     let shard = operation.with(|runner| runner.performer.shard_named(&ticket.queue));
     let (step, _) = record::first(record).expect("a workflow writes whole records");
     let new = || Posting { queue: ticket.queue.to_string(), records: Vec::new(), count: 0 };
     let hear = |_: &mut Runner<'_>, reply: ShardReply<'_>| stored_by(&reply);
-    let (mut offset, length) = (0, payload.len() as u64);
-    for chunks in payload.chunks(CHUNKS_PER_REQUEST * CHUNK_BYTES_MAX) {
+    let upload = async |place: [u64; 3], chunks: &[u8]| {
         let (mut posting, priority) = (new(), Attribute::Priority(step.traits().priority));
         for chunk in chunks.chunks(CHUNK_BYTES_MAX) {
             record::write(&mut posting.records, &[priority], chunk);
             posting.count += 1;
         }
-        let body = |out: &mut Vec<u8>| {
-            out.u64s([blob.0, offset, length]);
+        let body = move |out: &mut Vec<u8>| {
+            out.u64s(place);
             posting.encode(Post::Step, out);
         };
-        *blob = BlobId(operation.ask(shard, STEP_CHUNKS, body, hear).await?.sequence);
-        offset += chunks.len() as u64;
+        operation.ask(shard, STEP_CHUNKS, body, hear).await.map(|it| BlobId(it.sequence))
+    };
+    if long.bytes_min >= ANNOUNCED_BYTES_MIN {
+        // The exact length is not known yet, so this blob is only a trial.
+        let trial = upload([BlobId::NONE.0, 0, long.bytes_min], b"[").await?;
+        operation.with(|runner| runner.give_up_blob(trial));
+    }
+    let mut length = 0;
+    while !long.is_empty() {
+        operation.next_turn().await;
+        let piece =
+            operation.with(|it| it.performer.stores.of(flow).next_piece(flow, ticket, long));
+        let piece = piece.ok_or((Code::Conflict, "the attempt has ended".to_owned()))?;
+        for chunks in piece.chunks(CHUNKS_PER_REQUEST * CHUNK_BYTES_MAX) {
+            *blob = upload([blob.0, length, 0], chunks).await?;
+            length += chunks.len() as u64;
+        }
     }
     let mut posting = Posting { count: 1, ..new() };
     let attributes = step.attributes().chain([Attribute::Blob { id: *blob, length }]);

@@ -297,11 +297,12 @@ impl Performer {
         let (mut blob, mut offset, total) = (BlobId(reader.u64()?), reader.u64()?, reader.u64()?);
         let (name, records, post) = read_posting(reader.rest())?;
         let queue = self.open_for(name, post)?;
-        self.admit_steps(&Put::new(queue, records))?;
+        self.admit_chunks(&Put::new(queue, records), offset, total)?;
         for record in records.iter() {
             let chunk = Upload { queue, blob, offset, total, bytes: record.payload };
             (blob, offset) = self.stores.of(queue).upload(&chunk, self.now)?;
         }
+        self.note_chunks(&Put::new(queue, records), total);
         Ok(Stored { queue, sequence: blob.0 })
     }
 
@@ -337,16 +338,6 @@ impl Performer {
         Ok(Stored { queue, sequence })
     }
 
-    fn admit_steps(&self, put: &Put<'_>) -> Result<(), Rejection> {
-        if (self.draining || !self.has_room_for_steps(put))
-            && let Err(why) = self.may_add_to(put.queue)
-            && (why.code != Code::ResourceExhausted || !self.claim_disk_for_steps(put))
-        {
-            return Err(why);
-        }
-        Ok(())
-    }
-
     fn put_steps(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
         self.admit_steps(put)?;
         self.stores.of(put.queue).put_steps(put, self.now, &mut self.stored)?;
@@ -355,13 +346,7 @@ impl Performer {
     }
 
     fn put_answer(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
-        // Like a dead letter, it may use the room that puts have left on a full disk.
-        if !self.has_room_for_result(put)
-            && let Err(why) = self.may_store_in(put.queue)
-            && (why.code != Code::ResourceExhausted || !self.claim_disk_for_answer(put))
-        {
-            return Err(why);
-        }
+        self.admit_answer(put)?;
         self.stores.of(put.queue).put_answer(put, self.now, &mut self.stored)?;
         self.note_put(put);
         Ok(self.stored.first_sequence())

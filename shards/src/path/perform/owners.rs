@@ -32,6 +32,9 @@ impl Performer {
         put: &Put<'_>,
     ) -> Result<Option<Vec<u8>>, Rejection> {
         self.may_add_to(put.queue)?;
+        if self.now.ns < self.room.checks_starts_ns {
+            self.check_starts(put)?;
+        }
         if user.number().is_none() {
             return Ok(None);
         }

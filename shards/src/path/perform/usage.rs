@@ -3,20 +3,12 @@
 use std::sync::Weak;
 
 use ringway_jobs::usage::{HostUsage, Usage};
-use ringway_protocol::request::Put;
 use ringway_protocol::{Code, Permission, QueueId, Rejection};
 
 use super::Performer;
 use crate::limits::LARGE_QUEUE_DIVISOR;
 use crate::origin::UserId;
 use crate::shedding::Shed;
-
-/// While puts are refused, results of steps up to so many bytes are accepted.
-const SHORT_RESULT_BYTES: usize = 4 << 10;
-/// So are steps for a queue that has less than this fraction of the budget.
-const FEW_STEPS_DIVISOR: u64 = 256;
-/// Steps that follow fewer messages get the last room of the memory and of the disk.
-const FEW_STEPS: u64 = 8;
 
 const TOO_LARGE_BY_NOW: Rejection = Rejection::new(
     Code::Overloaded,
@@ -42,49 +34,6 @@ impl Performer {
             return Err(self.count_shed(TOO_LARGE_BY_NOW));
         }
         Ok(())
-    }
-
-    /// Returns true if the result of a step is accepted although memory is short. Only results end
-    /// the instances that have filled it.
-    pub(super) fn has_room_for_result(&self, put: &Put<'_>) -> bool {
-        let is_short = put.records.as_bytes().len() <= SHORT_RESULT_BYTES;
-        self.shed > Shed::Nothing
-            && self.shed <= if is_short { Shed::Puts } else { Shed::Growth }
-            && self.not_stored.is_none()
-            && self.stores.get(put.queue).has_workflow(put.queue)
-    }
-
-    /// Returns true if a queue gets a few steps of such instances although puts are refused.
-    pub(super) fn has_room_for_steps(&self, put: &Put<'_>) -> bool {
-        let is_small = |bytes| bytes < self.budget_bytes / FEW_STEPS_DIVISOR;
-        let is_small = self.stores.get(put.queue).needed_bytes(put.queue).is_ok_and(is_small);
-        self.not_stored.is_none()
-            && match self.shed {
-                Shed::Growth => self.are_urgent(put),
-                Shed::Puts => is_small || self.are_urgent(put),
-                _ => false,
-            }
-    }
-
-    /// Returns true if workers are about to run out of steps with the priority of these.
-    fn are_urgent(&self, steps: &Put<'_>) -> bool {
-        let priority = steps.records.iter().map(|it| it.traits().priority).min().unwrap_or(0);
-        let ahead = self.stores.get(steps.queue).messages_ahead(steps.queue, priority);
-        ahead.is_ok_and(|it| it < FEW_STEPS)
-    }
-
-    /// Uses room of a full disk for steps, since only these end the instances that have filled it.
-    /// A queue whose workers are about to run out of steps goes before dead letters.
-    pub(super) fn claim_disk_for_steps(&self, put: &Put<'_>) -> bool {
-        self.stores.journal().claim(put.records.as_bytes().len(), self.are_urgent(put))
-    }
-
-    /// Uses room of a full disk for a result or an error. The last room is not for first steps,
-    /// or a backlog of them would leave none for the instances that are under way.
-    pub(super) fn claim_disk_for_answer(&self, put: &Put<'_>) -> bool {
-        let (store, journal) = (self.stores.get(put.queue), self.stores.journal());
-        let opens = put.records.iter().any(|it| store.opens_instance(put.queue, &it));
-        (!opens || journal.has_room()) && journal.claim_room(put.records.as_bytes().len())
     }
 
     /// Returns a page of the accounts of a partition.

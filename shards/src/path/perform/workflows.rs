@@ -3,7 +3,7 @@
 use ringway_protocol::bytes::{Append, Reader, text};
 use ringway_protocol::frame::{self, Split};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
-use ringway_protocol::{Code, Kind, Permission, QueueId, Records, Rejection, Reply};
+use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Records, Rejection, Reply};
 use ringway_workflows::words::{Ask, Cancel, Retry, Step};
 use ringway_workflows::{Definition, Inquiry, Refused, Send, Stored, Trouble};
 
@@ -13,7 +13,6 @@ use super::{Asker, Performed, Performer};
 use crate::origin::{Origin, UserId};
 use crate::queue::journal::{AGEING_FORMAT, OWNERS_FORMAT};
 use crate::queue::{Answer, Asked, Posting, StepQuestion};
-use crate::storage::archive::Shortage;
 use crate::world::Outgoing;
 
 /// The peer id of a shard's workflows. No connection has this id, because its generation is higher
@@ -102,12 +101,8 @@ impl Performer {
     /// user who defines a workflow must be allowed to put messages into the queues of its steps.
     fn may_ask_workflow(&self, user: UserId, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
         let knows_origins = self.stores.journal().allows(OWNERS_FORMAT);
-        if matches!(ask, Ask::Signal(_) | Ask::Complete(_))
-            && self.stores.get(queue).is_recorded(queue)
-            && !self.stores.journal().claim_room(0)
-        {
-            // Like the result of a step, these may use the room that dead letters leave.
-            self.check_disk(Shortage::Growth)?;
+        if let Ask::Signal(step) | Ask::Complete(step) = ask {
+            self.admit_signal(queue, step)?;
         }
         match ask {
             Ask::Start(start)
@@ -138,7 +133,7 @@ impl Performer {
                 let mut queues = definition.iter().flat_map(Definition::queues);
                 queues.try_for_each(|to| self.gate.check(user, Some(Permission::Put), to))
             }
-            Ask::Start(_) => self.may_add_to(queue),
+            Ask::Start(_) => self.may_add_to(queue).and_then(|()| self.may_start(queue)),
             _ => Ok(()),
         }
     }
@@ -165,21 +160,39 @@ impl Performer {
         let asker = Asker { may_pin: false, ..asker };
         let Asked::Take(take) = answer.asked else { return };
         self.stores.of(take.queue).note_answered(take.queue);
-        let Performed::Answered = self.write_answer(asker, answer, &mut out) else { return };
+        let (Performed::Answered | Performed::Delivered(_)) =
+            self.write_answer(asker, answer, &mut out)
+        else {
+            return;
+        };
         let Ok(Split::Frame(reply)) = frame::split(&out.bytes, FRAME_BYTES_MAX) else { return };
         // The queue was deleted if the reply is a refusal.
         let Ok(Reply::Delivery(delivery)) = Reply::decode(reply) else { return };
         let sequences =
             delivery.runs().flat_map(|run| (run.first_sequence..).take(run.count as usize));
         let records = delivery.records.iter().flat_map(Records::iter);
+        let before = self.workflow_bytes(take.queue);
+        let (is_leased, mut are_deferred) = (delivery.lease != LeaseId::NONE, Vec::new());
         for (record, sequence) in records.zip(sequences) {
-            if self.may_reach_workflow(take.queue, &record) {
+            let workflow = self.stores.get(take.queue).workflow(take.queue).filter(|_| is_leased);
+            let is_deferred = workflow.is_some_and(|it| it.defers(&record));
+            are_deferred.extend(is_leased.then_some(is_deferred));
+            if !is_deferred && self.may_reach_workflow(take.queue, &record) {
                 let store = self.stores.of(take.queue);
                 store.pass_to_workflow(take.queue, (&record, sequence), self.now);
             }
         }
-        self.await_results(take.queue);
+        let (store, lease) = (self.stores.of(take.queue), (take.queue, delivery.lease));
+        if is_leased && let Err(why) = store.settle_arrivals(lease, &are_deferred, self.now) {
+            log::warn!("a workflow gets some messages again: {}", why.sentence);
+        }
+        self.count_growth(self.workflow_bytes(take.queue).saturating_sub(before));
         self.send_steps(take.queue);
+        self.await_results(take.queue);
+    }
+
+    fn workflow_bytes(&self, flow: QueueId) -> u64 {
+        self.stores.get(flow).workflow(flow).map_or(0, |it| it.heap_bytes() as u64)
     }
 
     /// Runs the due work of a workflow, except for sending steps.
@@ -192,10 +205,11 @@ impl Performer {
     /// Withdraws the messages that a workflow does not need any more, and then puts those that are
     /// due into their queues.
     pub fn send_steps(&mut self, flow: QueueId) {
+        self.tell_room(flow);
         let (withdrawals, sends) = self.stores.of(flow).due_steps(flow, self.now);
         withdrawals.into_iter().for_each(|inquiry| self.inquire(flow, inquiry));
         for send in sends {
-            if !send.blob.is_empty() {
+            if send.long.is_some() {
                 self.forwards.push(Forward::LongStep(flow, send));
                 continue;
             }
@@ -236,7 +250,8 @@ impl Performer {
                 0 => store.find_earlier(name, sequence, now),
                 _ => Some(Stored { queue, sequence }),
             };
-            questions.push(StepQuestion { message, child, withdraws: wish > 0, stops: wish > 1 });
+            let (withdraws, stops, urges) = (wish > 0, wish > 1, (queue.0, sequence) == (0, 0));
+            questions.push(StepQuestion { message, child, withdraws, stops, urges });
         }
         let findings = store.inquire(name, &questions, now);
         let number = |finding| FINDINGS.iter().position(|it| *it == finding).unwrap_or(0) as u8;

@@ -30,6 +30,7 @@ pub struct Plane {
     pub full: Option<String>,
     pub arrived: u64,
     pub sent: u64,
+    pub longest_piece: usize,
 }
 
 impl Plane {
@@ -92,17 +93,24 @@ impl Plane {
     /// Withdraws messages, and puts all that are due into their queues.
     pub fn deliver(&mut self) {
         loop {
+            self.record(|workflow, now, record| workflow.recall(now, record));
             let withdrawals = self.workflow.take_withdrawals("test.flow", self.now);
             self.answer_all(withdrawals);
             let sends =
                 self.record(|workflow, now, record| workflow.take_due("test.flow", now, record));
-            if sends.is_empty() && !self.workflow.has_withdrawals() {
+            if sends.is_empty() && !self.workflow.has_withdrawals() && !self.workflow.has_due() {
                 return;
             }
-            for send in sends {
+            for mut send in sends {
                 if self.full.as_deref() == Some(&*send.ticket.queue) {
                     self.workflow.refused(&send.ticket, "the queue is full", self.now);
                     continue;
+                }
+                let mut blob = Vec::new();
+                while let Some(long) = send.long.as_mut().filter(|it| !it.is_empty()) {
+                    let piece = self.workflow.next_piece(&send.ticket, long).expect("it is due");
+                    self.longest_piece = self.longest_piece.max(piece.len());
+                    blob.extend(piece);
                 }
                 self.sent += 1;
                 let stored = Some(Stored { queue: QueueId(1), sequence: self.sent });
@@ -123,7 +131,7 @@ impl Plane {
                     sequence: self.sent,
                     headers,
                     priority: record.traits().priority,
-                    payload: text(record.payload) + &text(&send.blob),
+                    payload: text(record.payload) + &text(&blob),
                 });
             }
         }

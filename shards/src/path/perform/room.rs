@@ -1,0 +1,270 @@
+//! Divides the last memory and disk among the messages that end work: steps, results and answers.
+//!
+//! Puts are refused before them, because only these messages give room back. A workflow decides
+//! itself which steps it sends, by the [`Room`] that it is told.
+
+use ringway_protocol::record::REPLY_TO;
+use ringway_protocol::request::Put;
+use ringway_protocol::{Code, QueueId, Record, Rejection};
+use ringway_workflows::words::Step;
+use ringway_workflows::{Room, Workflow, names_step};
+
+use super::{DRAINING, Performer};
+use crate::limits::{LARGE_QUEUE_DIVISOR, SHED_PUTS_PERCENT};
+use crate::queue::is_progress;
+use crate::queue::journal::SHORT_BYTES;
+use crate::shedding::Budget;
+use crate::storage::archive::Shortage;
+
+/// Percent of the memory budget that workflows divide among their instances.
+const INSTANCES_PERCENT: u64 = 92;
+/// Percent that results may fill, that the steps of leaders may fill, and that urgent results may.
+const RESULTS_PERCENT: u64 = 94;
+const STEPS_PERCENT: u64 = 97;
+const URGENT_PERCENT: u64 = 100;
+const _: () = assert!(SHED_PUTS_PERCENT < INSTANCES_PERCENT, "puts leave room for instances");
+/// An instance may have this fraction of the memory, since a checkpoint or a join copies it, and
+/// this fraction of the disk, which has it in two checkpoints and in the log.
+const INSTANCE_MEMORY_DIVISOR: u64 = 3;
+const INSTANCE_DISK_DIVISOR: u64 = 4;
+/// Percent of the memory budget for a step's long payload that has to stay in memory.
+const LONG_PAYLOAD_PERCENT: u64 = 40;
+/// How long the room of such a payload stays promised after its last chunk.
+const PROMISED_NS: u64 = 1_000_000_000;
+/// The least room that a workflow tells the workflows of its children to keep free.
+const PARENTS_BYTES_MIN: u64 = 256 << 10;
+/// Steps that follow fewer messages get the last room of the disk.
+const FEW_STEPS: u64 = 8;
+/// How long puts are checked after a workflow has refused starts. It looks again much sooner.
+const STARTS_CHECKED_NS: u64 = 5_000_000_000;
+
+const NO_MEMORY: Rejection = Rejection::new(
+    Code::Overloaded,
+    "the server is short of memory, and keeps the rest for work that is nearer to its end",
+);
+const NEVER_FITS: Rejection = Rejection::new(
+    Code::TooLarge,
+    "its input does not fit the memory of the server: raise --memory, and retry it",
+);
+const NO_MEMORY_FOR_STARTS: Rejection = Rejection::new(
+    Code::Overloaded,
+    "the server is short of memory, and the instances of this workflow need the rest to end: run \
+     their workers, or cancel some of them",
+);
+const NO_DISK_FOR_STARTS: Rejection = Rejection::new(
+    Code::ResourceExhausted,
+    "the disk of the server is nearly full, and the instances of this workflow need the rest to \
+     end: run their workers, or cancel some of them",
+);
+
+/// What a shard knows about its room, besides the memory budget.
+#[derive(Debug)]
+pub(crate) struct LastRoom {
+    /// The bytes of the disk.
+    pub disk_bytes: u64,
+    /// The bytes that long payloads have announced and not sent yet, and until when they count.
+    promised: (u64, u64),
+    /// Until this time, a workflow of the shard may refuse starts.
+    pub(super) checks_starts_ns: u64,
+}
+
+impl Default for LastRoom {
+    fn default() -> Self {
+        Self { disk_bytes: u64::MAX, promised: (0, 0), checks_starts_ns: 0 }
+    }
+}
+
+impl Performer {
+    /// Tells a workflow how much room there is.
+    pub(super) fn tell_room(&mut self, flow: QueueId) {
+        let Some((room, _)) = self.room_of(flow) else { return };
+        let store = self.stores.of(flow);
+        store.set_workflow_room(flow, room);
+        if store.workflow(flow).is_some_and(Workflow::refuses_starts) {
+            self.room.checks_starts_ns = self.now.ns + STARTS_CHECKED_NS;
+        }
+    }
+
+    /// Returns the room of a workflow, and why it would refuse starts.
+    fn room_of(&self, flow: QueueId) -> Option<(Room, Rejection)> {
+        let (store, budget) = (self.stores.get(flow), self.budget.as_ref()?);
+        let workflow = store.workflow(flow)?;
+        // Small ones do not matter, and would only write to memory that all shards read.
+        let own = Some(workflow.kept_by_parents()).filter(|it| *it >= PARENTS_BYTES_MIN);
+        let kept_by_parents = budget.share_parents(own.unwrap_or(0), self.now.ns);
+        // History and the cache make way. That takes time, so they count less as memory fills.
+        let spare = workflow.history_heap_bytes() as u64
+            + self.cache.as_ref().map_or(0, |cache| cache.bytes());
+        let (bytes, used) = (budget.bytes(), taken_or_reserved(budget));
+        let left = |percent: u64| (bytes / 100 * percent).saturating_sub(used);
+        let free_bytes = left(INSTANCES_PERCENT) + spare.min(4 * left(SHED_PUTS_PERCENT));
+        let instance_bytes_max = bytes / INSTANCE_MEMORY_DIVISOR;
+        let mut room = Room { free_bytes, bytes, instance_bytes_max, kept_by_parents };
+        if store.is_recorded(flow) {
+            let (disk_bytes, free_bytes) = (self.room.disk_bytes, self.checkpoint_room_bytes);
+            room.instance_bytes_max =
+                room.instance_bytes_max.min(disk_bytes / INSTANCE_DISK_DIVISOR);
+            if free_bytes < room.free_bytes {
+                // The state has at most half of the disk.
+                let bytes = bytes.min(disk_bytes / 2);
+                return Some((Room { free_bytes, bytes, ..room }, NO_DISK_FOR_STARTS));
+            }
+        }
+        Some((room, NO_MEMORY_FOR_STARTS))
+    }
+
+    /// Refuses a put that starts instances of a workflow which has no room for them.
+    #[cold]
+    pub(super) fn check_starts(&self, put: &Put<'_>) -> Result<(), Rejection> {
+        let is_result = |it: Record<'_>| names_step(&it) && it.header(REPLY_TO).is_none();
+        match self.may_start(put.queue) {
+            Err(_) if put.records.iter().all(is_result) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Refuses a start that would use the room which the instances of its workflow need.
+    pub(super) fn may_start(&self, flow: QueueId) -> Result<(), Rejection> {
+        let refuses = self.stores.get(flow).workflow(flow).is_some_and(Workflow::refuses_starts);
+        match refuses.then(|| self.room_of(flow)).flatten() {
+            Some((_, why)) if why.code == Code::Overloaded => Err(self.count_shed(why)),
+            Some((_, why)) => Err(why),
+            None => Ok(()),
+        }
+    }
+
+    /// Claims room for steps, or for chunks of their payloads.
+    pub(super) fn admit_steps(&self, put: &Put<'_>) -> Result<(), Rejection> {
+        if self.draining {
+            return Err(DRAINING);
+        }
+        let bytes = put.records.as_bytes().len();
+        self.claim_memory(bytes as u64, STEPS_PERCENT)?;
+        // A queue whose workers are about to run out of steps goes before dead letters.
+        self.claim_disk(put.queue, || {
+            let priority = put.records.iter().map(|it| it.traits().priority).min().unwrap_or(0);
+            let ahead = self.stores.get(put.queue).messages_ahead(put.queue, priority);
+            self.stores.journal().claim(bytes, ahead.is_ok_and(|it| it < FEW_STEPS))
+        })
+    }
+
+    /// Claims room for chunks of a step's long payload, which follow `offset` bytes. `announced` is
+    /// the length of the payload if the chunk is only a trial, and else 0.
+    pub(super) fn admit_chunks(
+        &self,
+        chunks: &Put<'_>,
+        offset: u64,
+        announced: u64,
+    ) -> Result<(), Rejection> {
+        if let Some(budget) = self.budget.as_ref().filter(|_| self.stays_in_memory(chunks.queue)) {
+            if announced.max(offset) > budget.bytes() / 100 * LONG_PAYLOAD_PERCENT {
+                return Err(NEVER_FITS);
+            }
+            if announced > 0 {
+                self.check_memory(self.promised() + announced, STEPS_PERCENT)?;
+            }
+        }
+        self.admit_steps(chunks)
+    }
+
+    /// Notes that such chunks are stored. The announced bytes are promised to their payload, or two
+    /// that do not fit together could stop each other again and again.
+    pub(super) fn note_chunks(&mut self, chunks: &Put<'_>, announced: u64) {
+        if self.stays_in_memory(chunks.queue) {
+            let sent = chunks.records.as_bytes().len() as u64;
+            let promised = (self.promised() + announced).saturating_sub(sent);
+            self.room.promised = (promised, self.now.ns + PROMISED_NS);
+        }
+    }
+
+    fn promised(&self) -> u64 {
+        if self.now.ns < self.room.promised.1 { self.room.promised.0 } else { 0 }
+    }
+
+    fn stays_in_memory(&self, queue: QueueId) -> bool {
+        self.cache.is_none() || !self.stores.get(queue).is_recorded(queue)
+    }
+
+    /// Claims room for the result or the error of a job.
+    pub(super) fn admit_answer(&self, put: &Put<'_>) -> Result<(), Rejection> {
+        let (store, bytes) = (self.stores.get(put.queue), put.records.as_bytes().len());
+        if let Some(workflow) = store.workflow(put.queue) {
+            let is_urgent = || put.records.iter().all(|it| workflow.is_urgent_result(&it));
+            return self.admit_result(put.queue, bytes, is_urgent);
+        }
+        let Err(why) = self.may_store_in(put.queue) else { return Ok(()) };
+        // The end of its job frees a request. A caller with many answers can read these instead.
+        let has_few = store.needed_bytes(put.queue)? < self.budget_bytes / LARGE_QUEUE_DIVISOR;
+        if why.code == Code::Overloaded && (!has_few || is_progress(put.records)) {
+            return Err(why);
+        }
+        let is_awaited = || store.messages_ahead(put.queue, 0).is_ok_and(|it| it < FEW_STEPS);
+        self.admit_result(put.queue, bytes, || has_few && is_awaited() && !is_progress(put.records))
+    }
+
+    /// Claims room for a signal, or for a result that an operator gives a step.
+    pub(super) fn admit_signal(&self, flow: QueueId, step: &Step) -> Result<(), Rejection> {
+        let bytes = step.result.iter().chain(&step.result_base64).map(String::len).sum();
+        let workflow = self.stores.get(flow).workflow(flow);
+        match self.admit_result(flow, bytes, || workflow.is_some_and(|it| it.is_urgent(&step.id))) {
+            // Its sender is no worker, and may not repeat it.
+            Err(_) if bytes <= SHORT_BYTES && self.check_disk(Shortage::Growth).is_ok() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Claims room for a result that the queue or its workflow stores.
+    fn admit_result(
+        &self,
+        queue: QueueId,
+        bytes: usize,
+        is_urgent: impl Fn() -> bool,
+    ) -> Result<(), Rejection> {
+        let is_plenty = self.check_memory(bytes as u64, RESULTS_PERCENT).is_ok();
+        let percent = if is_plenty || bytes <= SHORT_BYTES || is_urgent() {
+            URGENT_PERCENT
+        } else {
+            RESULTS_PERCENT
+        };
+        self.claim_memory(bytes as u64, percent)?;
+        let journal = self.stores.journal();
+        self.claim_disk(queue, || journal.claim_room(bytes) || journal.claim(bytes, is_urgent()))
+    }
+
+    /// Refuses to fill more than a share of the memory budget.
+    fn check_memory(&self, bytes: u64, percent: u64) -> Result<(), Rejection> {
+        let Some(budget) = &self.budget else { return Ok(()) };
+        // The result of a step that was sent must not wait for the copy of a checkpoint.
+        let is_step = percent == STEPS_PERCENT;
+        let used = if is_step { taken_or_reserved(budget) } else { budget.headroom().taken() };
+        let fits = used + bytes <= budget.bytes() / 100 * percent;
+        fits.then_some(()).ok_or(NO_MEMORY)
+    }
+
+    fn claim_memory(&self, bytes: u64, percent: u64) -> Result<(), Rejection> {
+        self.check_memory(bytes, percent).map_err(|why| self.count_shed(why))?;
+        self.count_growth(bytes);
+        Ok(())
+    }
+
+    /// Counts bytes as used until the memory usage shows them. A few are not worth a write to
+    /// memory that all shards read.
+    pub(super) fn count_growth(&self, bytes: u64) {
+        if let Some(budget) = self.budget.as_ref().filter(|_| bytes > SHORT_BYTES as u64) {
+            budget.headroom().spend(bytes);
+        }
+    }
+
+    /// Calls `claim` if the disk is too full for puts. Refuses also while it is too slow.
+    fn claim_disk(&self, queue: QueueId, claim: impl FnOnce() -> bool) -> Result<(), Rejection> {
+        match self.not_stored.filter(|_| self.stores.get(queue).is_recorded(queue)) {
+            Some(why) if why.code != Code::ResourceExhausted || !claim() => Err(why),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the memory that is used, claimed, or kept for indexes and checkpoints.
+fn taken_or_reserved(budget: &Budget) -> u64 {
+    (budget.headroom().taken() + budget.used_or_reserved()).saturating_sub(budget.used())
+}
