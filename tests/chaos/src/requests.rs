@@ -38,6 +38,8 @@ const CAP_MIB: u64 = 256;
 
 /// The longest load of a round. Short rounds try more seeds.
 const LOAD: Duration = Duration::from_secs(6);
+/// The longest time for any part of a round.
+const PATIENCE: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 const OPENAPI: &str = include_str!("../../../crates/gateway/src/http/openapi.json");
@@ -60,10 +62,10 @@ pub fn run(
     let launch = Launch { program: program.clone(), more, token: String::new() };
     let servers = Servers::start(settings, launch, &data, seed)?;
     let data = if settings.hosts == 1 { data } else { hosts::data(0).into() };
-    let mut run = Run { settings, servers, program, data, copy, peak_mib: 0 };
+    let mut run = Run { settings, interrupted, servers, program, data, copy, peak_mib: 0 };
     let began = Instant::now();
     for seed in seed.. {
-        if began.elapsed() > *settings.duration || interrupted.load(Ordering::Relaxed) {
+        if began.elapsed() > *settings.duration {
             break;
         }
         let played = run.round(seed).map_err(|why| format!("the round with seed {seed}: {why}"));
@@ -74,6 +76,7 @@ pub fn run(
 
 struct Run<'a> {
     settings: &'a Settings,
+    interrupted: &'a AtomicBool,
     servers: Servers,
     program: PathBuf,
     data: PathBuf,
@@ -133,7 +136,15 @@ impl Run<'_> {
 
     /// Requires that all servers run and keep to their memory, until something is done.
     fn watch(&mut self, mut is_done: impl FnMut() -> bool) -> Checked {
+        // A host of a cluster starts again with up to three shards.
+        let shards = self.settings.shards.max(if self.settings.hosts == 1 { 1 } else { 3 });
+        let began = Instant::now();
         while !is_done() {
+            if self.interrupted.load(Ordering::Relaxed) {
+                return Err("it was interrupted".into());
+            } else if began.elapsed() > PATIENCE {
+                return Err(self.with_logs("the work does not end"));
+            }
             for server in self.servers.processes() {
                 if server.has_ended() {
                     return Err(format!(
@@ -145,7 +156,7 @@ impl Run<'_> {
                 server.cap_data(CAP_MIB << 20);
                 self.peak_mib = self.peak_mib.max(private_mib(server.process_id()));
             }
-            if self.peak_mib > MEMORY_MIB + ALLOWANCE_MIB * (1 + u64::from(self.settings.shards)) {
+            if self.peak_mib > MEMORY_MIB + ALLOWANCE_MIB * (1 + u64::from(shards)) {
                 let used = format!("a server has used {} of {MEMORY_MIB} MiB", self.peak_mib);
                 return Err(self.with_logs(&used));
             }

@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::io::Write;
 
 use crate::log::changes::Change;
+use crate::log::changes::job::Job;
 use crate::log::logs::SCHEDULED;
 use crate::log::piece::Piece;
 use crate::replay::record::{Writer, runs, time_at, write_queue};
@@ -143,7 +144,10 @@ fn list_history(queue: &Queue, facts: &mut Facts) {
     let mut changes = Changes::default();
     let Ok(()) = jobs.notes.write(queue.id, |it| changes.add(it, facts));
     facts.extend(changes.borders.iter().map(|it| format!("notes begin or end at {it}")));
-    facts.extend(jobs.latest_first(None).map(|it| format!("{:?} {:?}", jobs[it], jobs.label(it))));
+    // After the clock was set back, each store corrects the ends in the future at its own time.
+    let outcomes =
+        jobs.latest_first(None).map(|it| (Job { ended_ms: 0, ..jobs[it] }, jobs.label(it)));
+    facts.extend(outcomes.map(|it| format!("{it:?}")));
     let order = jobs.tracked().enumerate();
     facts.extend(order.map(|(at, slot)| format!("outcome {at} is {}", jobs[slot].id)));
 }

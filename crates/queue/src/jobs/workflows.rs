@@ -612,8 +612,14 @@ impl Store {
     /// Drops the payloads of the instances that applied changes have finished. The last one
     /// waits, because its remaining parts may be in the next part of a checkpoint.
     pub(crate) fn shed_applied(&mut self) {
-        let complete = self.workflows.applied.len().saturating_sub(1);
-        for (slot, id) in Vec::from_iter(self.workflows.applied.drain(..complete)) {
+        let last = self.workflows.applied.pop();
+        self.shed_all_applied();
+        self.workflows.applied.extend(last);
+    }
+
+    /// Like [`Store::shed_applied`], when no further change follows.
+    pub(crate) fn shed_all_applied(&mut self) {
+        for (slot, id) in Vec::from_iter(self.workflows.applied.drain(..)) {
             self.workflows
                 .lend(&mut self.catalog, slot)
                 .into_iter()

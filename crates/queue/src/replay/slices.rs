@@ -322,7 +322,7 @@ impl Slice {
 
     /// Drops what the timers of the store that leads have dropped without recording it.
     fn complete(&mut self, now_ms: u64) {
-        self.store.shed_applied();
+        self.store.shed_all_applied();
         for memory in self.store.catalog.iter_mut().filter_map(|queue| queue.memory.as_mut()) {
             while memory.forget_old(now_ms) {}
         }

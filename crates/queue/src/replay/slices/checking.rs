@@ -59,9 +59,7 @@ fn payloads(StoredRun { key, first, count }: StoredRun) -> impl Iterator<Item = 
 
 /// Describes a state, however its messages are divided among segments and pieces.
 fn facts(mut store: Store) -> BTreeSet<String> {
-    // This lets the last instance shed its payloads too.
-    store.workflows.applied.push((u32::MAX, String::new()));
-    store.shed_applied();
+    store.shed_all_applied();
     let mut all = BTreeSet::from_iter(ends(&store).map(|end| format!("end {end:?}")));
     all.insert(format!("{:?}", store.segments.changes.now));
     for queue in store.catalog.iter() {
