@@ -191,8 +191,8 @@ kinds! {
     /// Define a workflow, and start, show and change its instances. The text of the request says
     /// which, and so what permission it needs.
     Workflow = 36, Queue, [], true,
-        [NoSuchQueue, Conflict, InvalidName, InvalidOption, TooLarge, Unsupported, Draining,
-         TooManyWaits, ResourceExhausted, QuotaExceeded, Overloaded, NoSuchInstance];
+        [NoSuchQueue, Conflict, InvalidName, InvalidOption, TooLarge, Draining, TooManyWaits,
+         ResourceExhausted, QuotaExceeded, Overloaded, NoSuchInstance];
     /// End the delivery of a job with its outcome.
     Finish = 37, Queue, [Take], true,
         [NoSuchQueue, Conflict, InvalidOption, QueueFull, TooLarge, ResourceExhausted, Paused,

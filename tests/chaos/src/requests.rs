@@ -210,13 +210,14 @@ impl Run<'_> {
     }
 }
 
-/// Reads a page to its end. Any status is an answer.
+/// Reads a page to its end, or the start of a stream of messages. Any status is an answer.
 fn get(address: SocketAddr, path: &str) -> io::Result<()> {
     let mut socket = TcpStream::connect(address)?;
     socket.set_read_timeout(Some(Duration::from_secs(100)))?;
     write!(socket, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
     socket.read_exact(&mut [0; "HTTP/1.1 200".len()])?;
-    io::copy(&mut socket, &mut io::sink()).map(drop)
+    let rest = if path.ends_with("/messages") { 0 } else { u64::MAX };
+    io::copy(&mut socket.take(rest), &mut io::sink()).map(drop)
 }
 
 /// Returns 0 for a process that has just ended.

@@ -108,7 +108,7 @@ impl Plan {
         let result_bytes_max = size(&[8, 8, 3_000], &[8, 3_000, 60_000, 60_000]);
         let labels = size(&[2, 5, 20, 1_000], &[5, 5_000, 1_000_000, 1_000_000]);
         let names = size(&[1, 2, 4], &[2, 4, 200]);
-        let short_ms_max = size(&[3, 30, 300], &[30, 300, 3_000]);
+        let short_ms_max = size(&[3, 30, 300], &[3, 30, 300]);
         let phase_requests = size(&[50, 300], &[300, 5_000]) as u64;
         let mut queues = vec![QUEUES[0]];
         queues.extend(some(&QUEUES[1..], chance));
@@ -125,7 +125,8 @@ impl Plan {
             options: some(&Vec::from_iter(OPTIONS), chance),
             attributes: some(Attribute::ALL, chance),
             connections: chance.between(1, 4) as usize,
-            depth: chance.pick(&[1, 2, 8, 32]),
+            // Real waits would hold up a connection with few requests.
+            depth: chance.pick(&[1, 2, 8, 32]) * if is_large { 8 } else { 1 },
             batch_max,
             payload_bytes_max,
             result_bytes_max,

@@ -99,7 +99,7 @@ fn an_id_that_another_queue_has_chosen_takes_no_message() {
 fn letters_with_a_new_name_are_the_same_jobs_after_a_start() {
     before_and_after_a_restart(
         |server| {
-            command(server, "queue declare jobs").well();
+            command(server, "queue declare jobs --deliveries-max 0").well();
             put(&server.client().queue("jobs"), "tea");
             command(server, "queue rename jobs old.dead").well();
             assert!(server.client().queue("old.dead").job("tea").is_err());
