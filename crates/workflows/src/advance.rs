@@ -211,7 +211,7 @@ impl Turn<'_> {
         match chosen.iter().find(|name| !names.contains(&name.as_str())) {
             None => Ok(()),
             Some(unknown) => Err(format!(
-                "its result names '{unknown}', which is no step after it: there are {}",
+                "its result names '{unknown:.100}', which is no step after it: there are {}",
                 names.join(", ")
             )),
         }

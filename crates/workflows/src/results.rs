@@ -23,8 +23,10 @@ pub fn items(
     (step, as_json): (usize, bool),
 ) -> Result<Vec<Vec<u8>>, String> {
     let (list, name) = (single_result(instance, step), &definition.steps[step].name);
-    let items = list_in(list)
-        .map_err(|why| format!("the result of step '{name}' is no list in JSON: {why}"))?;
+    // The cause may quote the whole result.
+    let items = list_in(list).map_err(|why| {
+        format!("the result of step '{name}' is no list in JSON: {:.200}", why.to_string())
+    })?;
     items.into_iter().map(|it| item(name, it.get().as_bytes(), as_json)).collect()
 }
 

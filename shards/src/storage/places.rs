@@ -167,7 +167,9 @@ impl Places {
             let extents = self.extents.entry(key).or_default();
             extents.retain(|extent| copied.binary_search(&(key, extent.end())).is_err());
             extents.extend(copies);
-            extents.sort_by_key(Extent::end);
+            extents.sort_by_key(|extent| (extent.end(), extent.first));
+            // A received checkpoint can contain a part of an instance, and refer to an equal one.
+            extents.dedup_by_key(|extent| extent.end());
         }
         self.shrink();
     }

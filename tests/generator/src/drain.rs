@@ -1,5 +1,6 @@
 //! Judges progress: once the load has stopped, an operator resumes everything, and workers then
-//! have to be able to finish all messages and instances. Nothing is purged or cancelled for that.
+//! have to be able to finish all messages and instances. Nothing is purged for that, and only failed
+//! instances are cancelled, since they keep their room until an operator acts.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +13,12 @@ use ringway_protocol::request::{
     Browse, ChangeGroup, DEAD_LETTER, Failed, Finish, GroupFlags, GroupOperation, MessageState,
     Outcome, Put, Range, Take, encode_remove,
 };
-use ringway_protocol::{Code, GroupId, LeaseId, QueueId, Records, Reply, Request, record};
+use ringway_protocol::{Code, GroupId, QueueId, Records, Reply, Request, record};
 use serde_json::{Value, json};
 
-use crate::draw::{INNER, describe_reply};
+use crate::draw::{INNER, describe_reply, shorten};
 use crate::known::needs_list;
-use crate::{Generator, exchange};
+use crate::{Generator, Scale, exchange};
 
 /// The time within which a request has its answer, and the work gets on. It is above the default
 /// lease, the default wait of a put, and the longest pause between two attempts of a step.
@@ -26,10 +27,22 @@ const PATIENCE_NS: u64 = 100_000_000_000;
 const REST_NS_MAX: u64 = 500_000_000;
 /// Messages that are due later than this are removed.
 const AWAITED_MS: u64 = 10_000;
+/// How often a pass returns to the groups that had work.
+const QUICK_ROUNDS: usize = 50;
+/// Later results are short. These are enough to fill the memory and the disk of any run.
+const LONG_RESULTS: u64 = 2_500;
 
 /// The refusals that end when there is room again.
 const PASSING: [Code; 5] =
     [Code::ResourceExhausted, Code::Overloaded, Code::QueueFull, Code::Paused, Code::QuotaExceeded];
+
+/// The end of a job whose result no later attempt could deliver either.
+const GIVEN_UP: Outcome<'_> = Outcome::Failed(Failed {
+    error: "its result was refused",
+    traceback: "",
+    delay_ms: DEAD_LETTER,
+    deliveries_max: 0,
+});
 
 type Checked<T = ()> = Result<T, String>;
 
@@ -51,8 +64,8 @@ pub trait Stage {
 /// If a request gets no answer, the work stops before its end, or no put is accepted after it.
 pub fn drain(generator: &mut Generator, stage: &mut dyn Stage) -> Checked {
     (generator.is_active, generator.is_leaving) = (false, true);
-    let (chance, result) = (generator.chance.fork(), "7".repeat(generator.plan.result_bytes_max));
-    let mut drain = Drain { stage, generator, peer: None, chance, result, refusal: String::new() };
+    let (chance, refusal) = (generator.chance.fork(), String::new());
+    let mut drain = Drain { stage, generator, peer: None, chance, results: 0, refusal };
     drain.until_done("workers cannot finish", Drain::work)?;
     drain.until_done("queues cannot be deleted", Drain::delete_all)?;
     drain.until_done("the room does not return", Drain::put_again)?;
@@ -66,7 +79,8 @@ struct Drain<'a> {
     generator: &'a mut Generator,
     peer: Option<Peer>,
     chance: Chance,
-    result: String,
+    /// How many jobs it has finished with a result.
+    results: u64,
     /// The last refusal, which often explains a failure.
     refusal: String,
 }
@@ -100,13 +114,16 @@ impl Drain<'_> {
 
     fn work(&mut self) -> Checked<Pass> {
         let mut pass = Pass { left: self.generator.unanswered(), finished: 0 };
+        let mut busy = Vec::new();
         for (name, queue) in self.queues()? {
             let groups = self.resume(queue)?;
             let has_workflow =
                 name.ends_with(".flow") && self.tend_workflow((&name, queue), &mut pass)?;
             // A workflow consumes its default group itself.
             for (_, group) in groups.iter().filter(|it| !has_workflow || !it.0) {
-                pass.finished += self.finish_some(queue, *group)?;
+                let finished = self.finish_some(queue, *group)?;
+                busy.extend((finished > 0).then_some((queue, *group)));
+                pass.finished += finished;
             }
             let stat = self.ask(Request::Stat { queue: Some(queue) })?;
             let Reply::Figures(figures) = stat.reply() else { continue };
@@ -114,6 +131,11 @@ impl Drain<'_> {
             let kinds = ["ready", "leased", "delayed", "blocked", "scheduled", "messages"];
             let left = Vec::from_iter(row.filter(|it| kinds.contains(&it.0) && it.1 > 0));
             pass.left.extend((!left.is_empty()).then(|| format!("{name} has {left:?}")));
+        }
+        // A workflow that is short of room sends only a few steps at a time.
+        let rounds = if self.generator.plan.scale == Scale::Large { QUICK_ROUNDS } else { 0 };
+        for (queue, group) in busy.repeat(rounds) {
+            self.finish_some(queue, group)?;
         }
         Ok(pass)
     }
@@ -126,7 +148,16 @@ impl Drain<'_> {
         {
             self.ask(Request::Pause { queue, puts: false, takes: false })?;
         }
-        let limits = json!({ "rate": "", "tenant_rate": "", "messages_max": 10_000_000 });
+        let mut limits = json!({ "rate": "", "tenant_rate": "", "messages_max": 10_000_000 });
+        if self.generator.plan.scale == Scale::Large {
+            // Real workers would need too long with these, or lose each race against expiry.
+            let slow = ["ttl_ms", "concurrency", "tenant_concurrency"];
+            // Messages that are kept for a replay never make way.
+            for name in slow.into_iter().chain(["keep_ms", "keep_messages", "keep_bytes"]) {
+                limits[name] = 0.into();
+            }
+            limits["bytes_max"] = u64::MAX.into();
+        }
         let options = self.control(queue, &json!({ "options": {} }))?;
         for (name, value) in limits.as_object().into_iter().flatten() {
             if options["options"][name] != *value {
@@ -170,36 +201,47 @@ impl Drain<'_> {
     /// Gives instances the signals and lost messages that they wait for. Returns false if the queue
     /// has no workflow.
     fn tend_workflow(&mut self, (name, queue): (&str, QueueId), pass: &mut Pass) -> Checked<bool> {
-        let mut page = json!([{ "more": true }, ""]);
-        while page[0]["more"] == true && list(&page[0]["instances"]).is_empty() {
-            let list = json!({ "limit": 100, "after": page[1] });
-            page = self.workflow(queue, &json!({ "list_in": ["running", list] }))?;
-        }
-        let running = page[0]["counts"]["running"].as_u64().filter(|_| page[0]["version"] != 0);
+        let page = self.instances(queue, "running")?;
+        let running = page["counts"]["running"].as_u64().filter(|_| page["version"] != 0);
         let Some(running) = running else {
             if name == INNER {
                 self.workflow(queue, &json!({ "define": "[s0]\nqueue = 'a'" }))?;
             }
             return Ok(false);
         };
-        for instance in list(&page[0]["instances"]) {
-            let id = &instance["id"];
-            if !instance["stuck"].is_null() {
-                self.workflow(queue, &json!({ "retry": { "id": id } }))?;
-            }
-            let shown = self.workflow(queue, &json!({ "show": id }))?;
-            let signals = list(&shown["steps"]).iter().filter(|it| it["queue"].is_null());
-            for step in signals.filter(|it| it["state"] != "done") {
-                let signal = json!({ "id": id, "step": step["name"], "result": "[]" });
-                let done = self.workflow(queue, &json!({ "signal": signal }))?;
-                pass.finished += u64::from(!done.is_null() && step["state"] == "waiting");
-            }
-            if pass.left.len() < 3 {
-                pass.left.push(format!("{:.900}", shown.to_string().replace("7777", "")));
-            }
+        if page["counts"]["failed"] != 0 {
+            let failed = self.instances(queue, "failed")?;
+            let ids = list(&failed["instances"]).iter().map(|it| &it["id"]);
+            let done = self.workflows(queue, ids.map(|id| json!({ "cancel": { "id": id } })))?;
+            pass.finished += done.iter().filter(|it| !it.is_null()).count() as u64;
         }
+        let instances = list(&page["instances"]);
+        let stuck = instances.iter().filter(|it| !it["stuck"].is_null());
+        self.workflows(queue, stuck.map(|it| json!({ "retry": { "id": it["id"] } })))?;
+        let shown =
+            self.workflows(queue, instances.iter().map(|it| json!({ "show": it["id"] })))?;
+        let steps =
+            shown.iter().flat_map(|it| list(&it["steps"]).iter().map(move |step| (it, step)));
+        let signals = steps.filter(|(_, it)| it["queue"].is_null() && it["state"] == "running");
+        let signals = signals.map(|(instance, step)| {
+            json!({ "signal": { "id": instance["id"], "step": step["name"], "result": "[]" } })
+        });
+        let signalled = self.workflows(queue, signals)?;
+        pass.finished += signalled.iter().filter(|it| !it.is_null()).count() as u64;
+        let texts = shown.iter().take(3).map(|it| shorten(&it.to_string()));
+        pass.left.extend(texts.map(|it| format!("{it:.900}")));
         pass.left.extend((running > 0).then(|| format!("{name} has {running} running instances")));
         Ok(true)
+    }
+
+    /// Returns the first page that has instances in a state.
+    fn instances(&mut self, queue: QueueId, state: &str) -> Checked<Value> {
+        let mut page = json!([{ "more": true }, ""]);
+        while page[0]["more"] == true && list(&page[0]["instances"]).is_empty() {
+            let list = json!({ "limit": 100, "after": page[1] });
+            page = self.workflow(queue, &json!({ "list_in": [state, list] }))?;
+        }
+        Ok(page[0].clone())
     }
 
     /// Takes and finishes the messages that are ready now. Returns their number.
@@ -207,12 +249,14 @@ impl Drain<'_> {
         let (bytes_max, wait_ms, lease_ms, acknowledged) = (0, 0, 10_000, false);
         let take =
             Take { queue, messages_max: 100, bytes_max, wait_ms, lease_ms, group, acknowledged };
-        let (mut finished, mut is_refused, result) = (0, false, self.result.clone());
+        let (mut finished, mut is_refused) = (0, false);
         while !is_refused
             && let Reply::Delivery(delivery) = self.ask(Request::Take(take))?.reply()
             && let Some(records) = delivery.records
         {
             let records = Vec::from_iter(records.iter());
+            let is_long = self.results < LONG_RESULTS;
+            let result = "7".repeat(if is_long { self.generator.plan.result_bytes_max } else { 8 });
             let replies = self.exchange(records.len(), &mut |index, ids, out| {
                 let is_awaited = records[index].header(record::REPLY_TO).is_some();
                 let outcome = Outcome::Done(match needs_list(&records[index]) {
@@ -223,24 +267,19 @@ impl Drain<'_> {
                 let (lease, range) = (delivery.lease, Range { first: index as u32, count: 1 });
                 Request::Finish(Finish { queue, lease, range, outcome }).encode(ids.0, ids.1, out);
             })?;
-            for (first, reply) in (0..).zip(&replies) {
-                match reply.reply() {
-                    Reply::Refused { code, .. } if PASSING.contains(&code) => is_refused = true,
-                    Reply::Refused { .. } => {
-                        self.give_up(queue, delivery.lease, Range { first, count: 1 })?;
-                    }
-                    _ => finished += 1,
-                }
+            for (first, reply) in replies.iter().enumerate() {
+                let Reply::Refused { code, .. } = reply.reply() else {
+                    finished += 1;
+                    self.results += u64::from(records[first].header(record::REPLY_TO).is_some());
+                    continue;
+                };
+                is_refused |= PASSING.contains(&code);
+                let outcome = if PASSING.contains(&code) { Outcome::NotBegun } else { GIVEN_UP };
+                let (lease, range) = (delivery.lease, Range { first: first as u32, count: 1 });
+                self.ask(Request::Finish(Finish { queue, lease, range, outcome }))?;
             }
         }
         Ok(finished)
-    }
-
-    /// Ends a job whose result no later attempt could deliver either.
-    fn give_up(&mut self, queue: QueueId, lease: LeaseId, range: Range) -> Checked {
-        let (error, traceback, delay_ms) = ("its result was refused", "", DEAD_LETTER);
-        let outcome = Outcome::Failed(Failed { error, traceback, delay_ms, deliveries_max: 0 });
-        self.ask(Request::Finish(Finish { queue, lease, range, outcome })).map(drop)
     }
 
     fn delete_all(&mut self) -> Checked<Pass> {
@@ -294,7 +333,19 @@ impl Drain<'_> {
     }
 
     fn workflow(&mut self, queue: QueueId, ask: &Value) -> Checked<Value> {
-        self.ask(Request::Workflow { queue, ask: &ask.to_string() }).map(|it| json_in(&it))
+        self.workflows(queue, [ask.clone()].into_iter()).map(|mut it| it.swap_remove(0))
+    }
+
+    fn workflows(
+        &mut self,
+        queue: QueueId,
+        asks: impl Iterator<Item = Value>,
+    ) -> Checked<Vec<Value>> {
+        let asks = Vec::from_iter(asks.map(|it| it.to_string()));
+        let replies = self.exchange(asks.len(), &mut |index, ids, out| {
+            Request::Workflow { queue, ask: &asks[index] }.encode(ids.0, ids.1, out);
+        })?;
+        Ok(replies.iter().map(json_in).collect())
     }
 
     fn ask(&mut self, request: Request<'_>) -> Checked<Arrival> {

@@ -430,7 +430,7 @@ pub(crate) fn describe(bytes: &[u8]) -> String {
         Ok(Request::Put(Put { queue, producer, records })) => {
             format!("Put {queue:?} {producer:?} {:.900}", describe_records(records))
         }
-        request => format!("{:.900}", format!("{request:?}").replace("\\\"", "'")),
+        request => format!("{:.900}", shorten(&format!("{request:?}"))),
     }
 }
 
@@ -441,8 +441,13 @@ pub(crate) fn describe_reply(reply: &Reply<'_>) -> String {
             let (runs, records) = (Vec::from_iter(it.runs()), it.records.map(describe_records));
             format!("{:?} {runs:?} {}", it.lease, records.unwrap_or_default())
         }
-        _ => format!("{reply:?}").replace("\\\"", "'"),
+        _ => shorten(&format!("{reply:?}")),
     }
+}
+
+/// Removes escapes and the filler of long payloads from a text.
+pub(crate) fn shorten(text: &str) -> String {
+    text.replace("\\\"", "'").replace("77777777", "").replace("55, 55, ", "")
 }
 
 #[cfg(test)]

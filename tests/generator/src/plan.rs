@@ -163,6 +163,10 @@ fn weights(
     let mut weights = Vec::from_iter(chosen.iter().map(|it| (*it, chance.pick(&[1, 1, 4, 16]))));
     let share = 1 + weights.iter().map(|it| it.1).sum::<usize>() / 4;
     weights.extend([(Control("alter"), 1 + share / 8), (Frame(Kind::Group), 1)]);
+    if chosen.iter().any(|it| matches!(it, Control(name) if name.ends_with("_schedule"))) {
+        weights.push((Control("set_schedule"), 2));
+    }
+    weights.extend(has_workflows.then_some((Workflow("signal"), 1)));
     let starts = Some(Workflow("start")).filter(|_| has_workflows);
     for basic in [Kind::Put, Kind::Take, Kind::Finish].map(Frame).into_iter().chain(starts) {
         weights.push((basic, share * chance.pick(&[1, 2, 8])));

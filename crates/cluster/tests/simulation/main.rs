@@ -2,7 +2,8 @@
 //! simulated clocks, networks and disks. The runs of `planes` have whole shards, one plane at a
 //! time. The others have only `stores`, so that old and new leaders can serve side by side.
 //!
-//! `SEEDS=1000` tries more seeds, and `SEED=7` begins with that one.
+//! `SEEDS=1000` tries more seeds, and `SEED=7` begins with that one. `TRACE=1` prints the
+//! generated requests.
 
 mod availability;
 mod clients;

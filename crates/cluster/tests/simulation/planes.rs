@@ -309,7 +309,8 @@ fn real_shards_use_each_fast_path_after_a_failover() {
 #[test]
 fn real_shards_answer_any_request_through_failovers() {
     for seed in crate::seeds(SEEDS) {
-        let options = Options { requests: true, ..Options::default() };
+        let trace = crate::number("TRACE").is_some();
+        let options = Options { requests: true, trace, ..Options::default() };
         run_with(seed, seed % 2 == 0, options).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }

@@ -545,7 +545,7 @@ impl Leases {
 
     /// Returns the slots from `slot` on, free ones included.
     pub fn iter_from(&self, slot: u32) -> impl Iterator<Item = (u32, &Lease)> {
-        (slot..).zip(self.slots.iter().skip(slot as usize))
+        (slot..u32::MAX).zip(self.slots.iter().skip(slot as usize))
     }
 
     /// Looks up the lease that a client names for a queue.

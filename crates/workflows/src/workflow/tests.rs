@@ -78,6 +78,18 @@ fn a_result_can_choose_the_next_steps() {
 }
 
 #[test]
+fn a_failure_quotes_only_the_start_of_a_wrong_result() {
+    let result = format!("\"{}\"", "x".repeat(60_000));
+    for rest in ["choose = true\n[b]\nafter = ['a']", "[b]\neach = 'a'"] {
+        let mut plane = Plane::new(&format!("[a]\nqueue = 'q'\n{rest}\nqueue = 'q'"));
+        plane.start("1", "");
+        plane.work("q", &result);
+        let why = plane.show("1").stuck.expect("it is stuck");
+        assert!(why.contains("xxx") && why.len() < 400, "{why}");
+    }
+}
+
+#[test]
 fn a_list_gets_one_message_for_each_item() {
     let definition = "[list]\nqueue = 'q'\n[pack]\nqueue = 'pack'\neach = 'list'\n\
         [sum]\nqueue = 'sum'\ninput = 'pack'\n";
