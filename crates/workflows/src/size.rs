@@ -4,7 +4,7 @@ use std::ops::{Add, Sub};
 
 use crate::definition::{Definition, Step};
 use crate::instance::{Caller, Instance, Origin, Part, Shed, StepState};
-use crate::task::{Task, Withdrawal};
+use crate::task::{Progress, Task, Withdrawal};
 
 /// Bytes of the change of a part and of a shed one, without the id and the encoded part.
 const PART_BYTES: usize = 21;
@@ -106,7 +106,9 @@ impl Instance {
 
 impl Task {
     fn size(&self, id_bytes: usize) -> Size {
-        Size::new(self.text.len(), PART_BYTES + id_bytes + 17 + self.text.len())
+        // The reason of a refusal is not stored.
+        let stored = if self.progress == Progress::Refused { 0 } else { self.text.len() };
+        Size::new(self.text.len(), PART_BYTES + id_bytes + 17 + stored)
     }
 }
 

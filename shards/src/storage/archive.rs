@@ -648,6 +648,11 @@ impl Archive {
         self.folder.header(FileKind::Records, ALL, self.records.fetch_add(1, Relaxed) + 1)
     }
 
+    /// Gives the next files of records numbers that those of another archive do not have.
+    pub(super) fn continue_records_of(&self, other: &Self) {
+        self.records.fetch_max(other.records.load(Relaxed), Relaxed);
+    }
+
     /// Adds a file that has got its name.
     pub(super) fn register(&self, file: Arc<DataFile>) -> Arc<DataFile> {
         lock(&self.files).all.insert(file.stored.header.name(), file.clone());

@@ -207,6 +207,8 @@ impl Archive {
     ) -> Result<(), StorageError> {
         replace((self.folder().path(), group), |new| {
             let archive = self.open_within(new, self.folder().id(), Volume::default())?;
+            // Long parts of instances get a new file, whose name no linked one may have.
+            archive.continue_records_of(self);
             let owner = (CLUSTER, from.places.len());
             let mut writer = CheckpointWriter::create(&archive, owner, (index, FIRST_TERM))?;
             writer.add(MEMBERS, members)?;

@@ -315,6 +315,15 @@ fn real_shards_answer_any_request_through_failovers() {
     }
 }
 
+/// The long parts of running instances took the name of a file that a new group had linked.
+#[test]
+fn a_split_beside_running_instances_keeps_all_payloads() {
+    for seed in [214, 232] {
+        let options = Options { requests: true, ..Options::default() };
+        run_with(seed, true, options).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
 fn check_seeds(splits: bool, expected: &[&str]) {
     let (seeds, mut happened) = (crate::seeds(SEEDS), Counts::new());
     for seed in seeds.clone() {

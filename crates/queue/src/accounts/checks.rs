@@ -47,9 +47,7 @@ impl Store {
             return assert!(self.checkpoint_bytes() >= written_bytes, "a checkpoint is counted");
         }
         let tiny = if segment_bytes() == SEGMENT_BYTES { 0 } else { self.border_bytes() };
-        let unshed =
-            self.catalog.iter().filter_map(|it| Some(self.workflow(it.id)?.unshed_bytes()));
-        let allowance = CHECKPOINT_ALLOWANCE_BYTES + tiny + unshed.sum::<u64>();
+        let allowance = CHECKPOINT_ALLOWANCE_BYTES + tiny;
         let counted = self.checkpoint_bytes();
         judge(
             "a checkpoint",

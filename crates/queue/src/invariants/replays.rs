@@ -34,7 +34,7 @@ impl Store {
                 if has_messages {
                     store.list_stored(queue, &mut facts);
                     list_history(queue, &mut facts);
-                    has_derived.then(|| list_derived(queue, &mut facts));
+                    has_derived.then(|| list_derived(queue, own.is_mortal(), &mut facts));
                 }
                 facts
             });
@@ -55,7 +55,7 @@ impl Store {
         for queue in self.catalog.iter() {
             let mut facts = definition(queue);
             self.list_stored(queue, &mut facts);
-            list_derived(queue, &mut facts);
+            list_derived(queue, false, &mut facts);
             all.extend(facts.iter().map(|fact| format!("{}: {fact}", queue.name.as_str())));
         }
         all
@@ -152,11 +152,15 @@ fn list_history(queue: &Queue, facts: &mut Facts) {
     facts.extend(order.map(|(at, slot)| format!("outcome {at} is {}", jobs[slot].id)));
 }
 
-/// Adds the state that no change records, as far as clients can see it.
-fn list_derived(queue: &Queue, facts: &mut Facts) {
+/// Adds the state that no change records, as far as clients can see it. A take passes an expired
+/// message that it cannot end yet, and does not record that.
+fn list_derived(queue: &Queue, may_expire: bool, facts: &mut Facts) {
     for (index, group) in queue.groups.iter() {
         let (ready, blocked) = (queue.ready_for(index, group), group.keys.blocked());
-        facts.insert(format!("group {index} has {ready} ready and {blocked} blocked"));
+        facts.insert(match may_expire {
+            true => format!("group {index} has {} ready or blocked", ready + blocked),
+            false => format!("group {index} has {ready} ready and {blocked} blocked"),
+        });
     }
     let Some(jobs) = queue.known_jobs() else { return };
     for job in jobs.unfinished().map(|slot| jobs[slot]) {

@@ -104,12 +104,6 @@ impl Workflow {
         }
     }
 
-    /// Returns the bytes that ended instances could shed. A checkpoint only refers to them.
-    pub fn unshed_bytes(&self) -> u64 {
-        let ended = self.instances.iter().filter(|(_, it)| !it.status.is_open());
-        ended.flat_map(|(id, it)| it.long_parts(id)).map(|it| u64::from(it.length)).sum()
-    }
-
     /// Calls `visit` for the long inputs and results of all instances, shed or not.
     pub fn visit_long_parts(&self, mut visit: impl FnMut(Shed)) {
         for (id, instance) in &self.instances {
