@@ -70,6 +70,8 @@ pub struct Budget {
     release_at_ns: AtomicU64,
     /// The most room that a workflow with children keeps free, and until when that is fresh.
     parents: [AtomicU64; 2],
+    /// The number of workflows with running instances, and the bytes of these.
+    workflows: [AtomicU64; 2],
     /// The history of each shard in memory and on the disk, and until when that counts.
     histories: Mutex<BTreeMap<usize, (u64, [Held; 2])>>,
 }
@@ -104,6 +106,7 @@ impl Budget {
             stays_until_ns,
             release_at_ns,
             parents: Default::default(),
+            workflows: Default::default(),
             histories: Mutex::default(),
         }
     }
@@ -170,8 +173,12 @@ impl Budget {
 
     /// Changes the part of one shard in the memory for deduplication, and returns the sum.
     pub(crate) fn count_dedup(&self, own: &mut u64, bytes: u64) -> u64 {
-        let more = bytes.wrapping_sub(std::mem::replace(own, bytes));
-        self.dedup.fetch_add(more, Ordering::Relaxed).wrapping_add(more)
+        change_part(&self.dedup, own, bytes)
+    }
+
+    /// Does the same for the number of workflows with running instances, and for their bytes.
+    pub(crate) fn count_workflows(&self, own: &mut [u64; 2], new: [u64; 2]) -> [u64; 2] {
+        [0, 1].map(|at| change_part(&self.workflows[at], &mut own[at], new[at]))
     }
 
     /// Notes whether one shard lacks room for replies. Returns true if any shard does.
@@ -232,6 +239,14 @@ impl Budget {
         let mib = self.bytes() >> 20;
         log::warn!("memory: {percent} % of {mib} MiB are used: refusing {refused}");
         true
+    }
+}
+
+/// Replaces the part of one shard in a sum, and returns the sum.
+fn change_part(sum: &AtomicU64, own: &mut u64, new: u64) -> u64 {
+    match new.wrapping_sub(std::mem::replace(own, new)) {
+        0 => sum.load(Ordering::Relaxed),
+        more => sum.fetch_add(more, Ordering::Relaxed).wrapping_add(more),
     }
 }
 

@@ -71,6 +71,9 @@ impl<W: World> Shard<W> {
         if now_ns >= self.history.look_ns {
             self.fit_history();
         }
+        if now_ns >= self.performer.room.count_ns {
+            self.performer.count_workflows();
+        }
         let is_short = shed > Shed::Nothing && self.config.budget.may_release(now_ns);
         if self.performer.stores.has_freed_much() || is_short {
             self.world.release_free_memory();
@@ -158,6 +161,7 @@ impl<W: World> Shard<W> {
         let memory_bytes = (budget.bytes() / 100 * RETRIES_PERCENT).saturating_sub(budget.used());
         let checkpoint_bytes = self.checkpoint_room_bytes();
         self.performer.checkpoint_room_bytes = checkpoint_bytes;
+        self.performer.room.state_bytes.update(|bytes| bytes / 2);
         let shards = self.handoffs.local().len();
         self.performer.stores.set_retry_room(RetryRoom { memory_bytes, checkpoint_bytes, shards });
     }

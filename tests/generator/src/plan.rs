@@ -23,6 +23,10 @@ pub(crate) const QUEUES: [&str; 11] = [
     ringway_protocol::name::REPORTS,
 ];
 
+/// Workflows of which each is too small to fill a server.
+const SMALL_WORKFLOWS: &str =
+    "0.flow 1.flow 2.flow 3.flow 4.flow 5.flow 6.flow 7.flow 8.flow 9.flow";
+
 /// A row of one of the three tables of requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Operation {
@@ -114,6 +118,9 @@ impl Plan {
         queues.extend(some(&QUEUES[1..], chance));
         let has_workflows = chance.once_in(3);
         queues.extend(["b", "outer.flow"].into_iter().filter(|_| has_workflows));
+        if is_large && has_workflows && chance.once_in(2) {
+            queues.extend(SMALL_WORKFLOWS.split(' '));
+        }
         let chosen = some(&Vec::from_iter(Operation::all()), chance);
         let phases = [(); 2].map(|()| weights(&chosen, has_workflows, chance));
         Self {

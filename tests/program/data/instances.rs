@@ -151,6 +151,35 @@ fn a_disk_that_fills_up_with_long_results_lets_their_instances_end() {
     worker.drain(&server, &["a", "b", "c"]);
 }
 
+/// Starts instances of many workflows with the same queues, and lets one late worker end them.
+fn end_instances_of_many_workflows(server: &Server, workflows: usize, instances: usize) {
+    let (client, mut worker) = (server.client(), Worker::new(0));
+    let flows = Vec::from_iter((0..workflows).map(|it| client.workflow(&format!("flow{it}"))));
+    for (number, flow) in flows.iter().enumerate() {
+        flow.define(&chain(&["a", "b", "c"])).expect("defined");
+        (0..instances)
+            .for_each(|it| _ = flow.start(&format!("{number}-{it}"), b"").expect("begun"));
+    }
+    worker.come_late(server, &["a", "b"]);
+    while worker.ran.len() < 3 * workflows * instances {
+        within("a step is ready", PATIENCE, || {
+            ["a", "b", "c"].iter().any(|queue| worker.work(server, &client, queue, 0))
+        });
+    }
+}
+
+#[test]
+fn many_small_workflows_share_the_memory() {
+    end_instances_of_many_workflows(&Server::start(&FLAGS), 100, 10);
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_is_shared_by_many_small_workflows() {
+    let data = Data::new();
+    end_instances_of_many_workflows(&Server::start_as(on_volume(&data, "size=24m"), &FLAGS), 30, 8);
+}
+
 #[test]
 fn an_instance_that_can_never_fit_fails_and_lets_others_end() {
     let server = Server::start(&FLAGS);

@@ -60,7 +60,8 @@ impl Store {
         let (now_ns, mut work) = (self.uses.clock_ns, 0);
         while work < SLOTS_PER_OBJECT * COUNTED_PER_CALL_MAX {
             let Some(found) = self.catalog.slots_from(position).next() else {
-                if self.books.tidyings + 1 < TIDYINGS {
+                // Clients that repeat refused requests keep a store in use for ever.
+                if self.books.tidyings + 1 < TIDYINGS || self.shortage.is_some() {
                     self.free_buffers();
                 }
                 self.shrink_tables();

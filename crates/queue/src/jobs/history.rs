@@ -35,8 +35,7 @@ impl Store {
     /// Returns the history of each workflow and of each queue with jobs. Visits each queue.
     pub fn histories(&self) -> impl Iterator<Item = (QueueId, HistoryBytes)> {
         let jobs = self.catalog.iter().filter_map(|it| Some((it.id, it.known_jobs()?.history())));
-        let workflows = (self.workflows.all.iter())
-            .filter_map(|(slot, it)| Some((self.catalog.find(*slot)?.id, it.workflow.history())));
+        let workflows = self.workflows().map(|(id, it)| (id, it.history()));
         jobs.chain(workflows).map(|(id, size)| (id, bytes_of(size, self.is_recorded(id))))
     }
 

@@ -308,6 +308,12 @@ impl Store {
         entry.into_iter().for_each(|it| it.workflow.set_room(room));
     }
 
+    /// Returns all workflows with their queues.
+    pub fn workflows(&self) -> impl Iterator<Item = (QueueId, &Workflow)> {
+        let all = self.workflows.all.iter();
+        all.filter_map(|(slot, it)| Some((self.catalog.find(*slot)?.id, &it.workflow)))
+    }
+
     /// See [`Workflow::next_piece`].
     pub fn next_piece(
         &mut self,

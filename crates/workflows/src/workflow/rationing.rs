@@ -9,6 +9,10 @@
 //! - One instance, the *leader*, may use all room, and so may its children. So it ends even if it
 //!   needs more than its share.
 //!
+//! Several workflows together can fill the room as one would. So the size of a workflow includes
+//! the others up to its own size, they take turns with the steps that fit, and only one of them on
+//! each shard has a leader.
+//!
 //! None of this is stored. A step that is held back counts as due.
 
 use std::cmp::Reverse;
@@ -36,6 +40,8 @@ const RECALLED_MAX: usize = 128;
 /// Milliseconds between two looks at the room, and after a search that has found nothing to recall.
 const LOOK_MS: u64 = 50;
 const REST_MS: u64 = 1_000;
+/// So many workflows do not share their room. They are often a parent and its children.
+const UNSHARED_MAX: u64 = 2;
 /// The unit in which the sizes of large instances are counted.
 const LARGE_BYTES: u64 = 1 << 20;
 
@@ -50,11 +56,27 @@ pub struct Room {
     pub instance_bytes_max: u64,
     /// The largest [`Workflow::kept_by_parents`] of the server.
     pub kept_by_parents: u64,
+    /// The workflows among which it is divided.
+    pub crowd: Crowd,
+}
+
+/// All workflows of a server that have running instances, as one of them sees them.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Crowd {
+    /// Their number.
+    pub workflows: u64,
+    /// The sum of their [`Workflow::running_bytes`].
+    pub bytes: u64,
+    /// A number that differs between them, and grows slowly with time.
+    pub turn: u64,
+    /// Whether this one has the lowest [`Workflow::nearest`] of its shard.
+    pub is_nearest: bool,
 }
 
 impl Default for Room {
     fn default() -> Self {
-        Self { free_bytes: u64::MAX, bytes: 0, instance_bytes_max: u64::MAX, kept_by_parents: 0 }
+        let (bytes, kept_by_parents, crowd) = Default::default();
+        Self { free_bytes: u64::MAX, bytes, instance_bytes_max: u64::MAX, kept_by_parents, crowd }
     }
 }
 
@@ -129,8 +151,11 @@ type Held = (Rank, (Reverse<u8>, u64), Rc<str>);
 pub(super) struct Rationing {
     pub room: Room,
     pub is_on: bool,
-    /// The free bytes that starts leave.
+    /// The free bytes that starts leave, and those of which steps leave a share.
     kept_bytes: u64,
+    steps_bytes: u64,
+    /// The number of further workflows of its size with which it takes turns.
+    rivals: u64,
     /// The steps in queues of each rank that has had any.
     out: BTreeMap<Rank, u64>,
     /// The number of running instances that are children.
@@ -194,12 +219,25 @@ impl Rationing {
     }
 
     fn leads(&self, id: &str) -> bool {
-        self.leader.as_deref() == Some(id) || self.urged.contains(id)
+        self.may_lead() && self.leader.as_deref() == Some(id) || self.urged.contains(id)
+    }
+
+    fn may_lead(&self) -> bool {
+        self.rivals == 0 || !self.is_on || self.room.crowd.is_nearest
     }
 
     /// Returns how many steps of a rank the queues may have.
-    fn window(&self, Rank { distance, is_child }: Rank) -> u64 {
-        let kept = self.kept_bytes * u64::from(distance) / 256;
+    fn window(&self, rank: Rank) -> u64 {
+        let (steps, sharers) = (self.fitting_steps(rank), self.rivals + 1);
+        match rank.is_last() {
+            true => steps.div_ceil(sharers),
+            false => (steps + self.room.crowd.turn % sharers) / sharers,
+        }
+    }
+
+    /// Returns the same for this workflow and its rivals together.
+    fn fitting_steps(&self, Rank { distance, is_child }: Rank) -> u64 {
+        let kept = self.steps_bytes * u64::from(distance) / 256;
         let kept = kept + if is_child { self.room.kept_by_children() } else { 0 };
         self.room.free_bytes.saturating_sub(kept).div_ceil(STEP_BYTES)
     }
@@ -220,7 +258,8 @@ impl Rationing {
     /// Returns true if the queues have too many steps of a rank. The results of last steps end
     /// their instances, so these may stay.
     fn has_excess(&self, rank: Rank) -> bool {
-        !rank.is_last() && self.out.get(&rank).is_some_and(|it| *it > 2 * self.window(rank) + 2)
+        let most = 2 * self.window(rank) + if self.rivals == 0 { 2 } else { 0 };
+        !rank.is_last() && self.out.get(&rank).is_some_and(|it| *it > most)
     }
 }
 
@@ -231,17 +270,41 @@ impl Workflow {
         // It is not known how many items there will be.
         let divisor = if steps().any(|it| it.each.is_some()) { 1 } else { 2 };
         let is_nested = self.rationing.children > 0 || steps().any(Step::starts_workflow);
-        let tables = tree_bytes::<Rc<str>, Instance>(self.watched.len());
-        let kept_bytes = ((self.size - self.ended_size).heap + tables) as u64 / divisor;
-        let from = kept_bytes + if is_nested { 2 * room.kept_by_children() } else { 0 };
+        let (own, crowd) = (self.running_bytes(), room.crowd);
+        let workflows = if crowd.workflows > UNSHARED_MAX { crowd.workflows } else { 0 };
+        let with_others = |each: u64| crowd.bytes.min(workflows.saturating_mul(each)).max(own);
+        // Instances that have no results yet would otherwise count for almost nothing.
+        let shared = with_others(own + self.counts[Status::Running as usize] * STEP_BYTES);
+        let from = shared / divisor + if is_nested { 2 * room.kept_by_children() } else { 0 };
         let rationing = &mut self.rationing;
-        (rationing.room, rationing.kept_bytes) = (room, kept_bytes);
+        (rationing.room, rationing.kept_bytes) = (room, with_others(own) / divisor);
+        rationing.steps_bytes = shared / divisor;
+        rationing.rivals = (shared / own.max(1)).min(workflows).saturating_sub(1);
         // The margin keeps steps from being sent and recalled in turn.
         rationing.is_on = (self.counts[Status::Running as usize] > 0 || !rationing.held.is_empty())
             && room.free_bytes < if rationing.is_on { 2 * from } else { from };
         if !rationing.is_on {
             (rationing.leader, rationing.search) = Default::default();
         }
+    }
+
+    /// Returns the memory of the instances that run or have failed.
+    pub fn running_bytes(&self) -> u64 {
+        let tables = tree_bytes::<Rc<str>, Instance>(self.watched.len());
+        ((self.size - self.ended_size).heap + tables) as u64
+    }
+
+    /// Returns how far the instance is from its end that is nearest to it, in 256ths of its steps,
+    /// or `None` if no instance has a step that is due or in a queue.
+    pub fn nearest(&self) -> Option<u8> {
+        let Rationing { out, held, .. } = &self.rationing;
+        let out = out.iter().find(|(_, count)| **count > 0).map(|(rank, _)| rank);
+        out.into_iter().chain(held.first().map(|it| &it.0)).map(|it| it.distance).min()
+    }
+
+    /// Returns true if it limits its steps.
+    pub fn is_rationing(&self) -> bool {
+        self.rationing.is_on
     }
 
     fn last_steps(&self) -> &[Step] {
@@ -277,7 +340,8 @@ impl Workflow {
     /// Returns true if the results of an instance may use the last room of the server.
     pub fn is_urgent(&self, id: &str) -> bool {
         let is_last = || self.standing(id).is_some_and(|it| it.rank.is_last());
-        self.rationing.leader.is_none() || self.rationing.leads(id) || is_last()
+        let rationing = &self.rationing;
+        rationing.leader.is_none() && rationing.may_lead() || rationing.leads(id) || is_last()
     }
 
     /// Like [`Workflow::is_urgent`], for a message with a result. That of a child is in memory
@@ -300,7 +364,8 @@ impl Workflow {
             return Vec::new();
         }
         rationing.urge_ms = now.ms + LOOK_MS;
-        rationing.leader.iter().chain(&rationing.urged).cloned().collect()
+        let leader = rationing.leader.iter().filter(|_| rationing.may_lead());
+        leader.chain(&rationing.urged).cloned().collect()
     }
 
     fn standing(&self, id: &str) -> Option<Standing> {
@@ -339,7 +404,7 @@ impl Workflow {
             // The input of its next step can be as large as the instance.
             let steps = || Marks::of(id, &self.instances[id]).open_bytes / STEP_BYTES;
             if let quota @ 1.. = rationing.quota(*rank)
-                && (!rationing.is_on || steps() < rationing.window(*rank))
+                && (!rationing.is_on || steps() < rationing.fitting_steps(*rank))
             {
                 return Some((id.clone(), quota));
             }

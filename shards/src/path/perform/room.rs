@@ -3,16 +3,18 @@
 //! Puts are refused before them, because only these messages give room back. A workflow decides
 //! itself which steps it sends, by the [`Room`] that it is told.
 
+use std::cell::Cell;
+
 use ringway_protocol::record::REPLY_TO;
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, QueueId, Record, Rejection};
 use ringway_workflows::words::Step;
-use ringway_workflows::{Room, Workflow, names_step};
+use ringway_workflows::{Crowd, Room, Workflow, names_step};
 
 use super::{DRAINING, Performer};
 use crate::limits::{LARGE_QUEUE_DIVISOR, SHED_PUTS_PERCENT};
-use crate::queue::is_progress;
 use crate::queue::journal::SHORT_BYTES;
+use crate::queue::{Store, is_progress};
 use crate::shedding::Budget;
 use crate::storage::archive::Shortage;
 
@@ -37,10 +39,18 @@ const PARENTS_BYTES_MIN: u64 = 256 << 10;
 const FEW_STEPS: u64 = 8;
 /// How long puts are checked after a workflow has refused starts. It looks again much sooner.
 const STARTS_CHECKED_NS: u64 = 5_000_000_000;
+/// How long a workflow has its turn among those that share their room.
+const TURN_NS: u64 = 1_000_000_000;
+/// Nanoseconds between two counts of the workflows, and further ones for each that is counted.
+const COUNT_NS: [u64; 2] = [10_000_000, 10_000];
 
 const NO_MEMORY: Rejection = Rejection::new(
     Code::Overloaded,
     "the server is short of memory, and keeps the rest for work that is nearer to its end",
+);
+const NO_DISK: Rejection = Rejection::new(
+    Code::ResourceExhausted,
+    "the disk of the server is nearly full, and it keeps the rest for work that is nearer to its end",
 );
 const NEVER_FITS: Rejection = Rejection::new(
     Code::TooLarge,
@@ -66,15 +76,50 @@ pub(crate) struct LastRoom {
     promised: (u64, u64),
     /// Until this time, a workflow of the shard may refuse starts.
     pub(super) checks_starts_ns: u64,
+    /// The bytes of results that the room for checkpoints may not show yet. Each look halves them.
+    pub state_bytes: Cell<u64>,
+    /// When its workflows are counted again.
+    pub count_ns: u64,
+    /// The number of its workflows with running instances and their bytes, and those of the server.
+    own_workflows: [u64; 2],
+    all_workflows: [u64; 2],
+    /// Its workflow with the instance that is nearest to its end.
+    nearest: Option<QueueId>,
 }
 
 impl Default for LastRoom {
     fn default() -> Self {
-        Self { disk_bytes: u64::MAX, promised: (0, 0), checks_starts_ns: 0 }
+        Self {
+            disk_bytes: u64::MAX,
+            promised: (0, 0),
+            checks_starts_ns: 0,
+            state_bytes: Cell::new(0),
+            count_ns: 0,
+            own_workflows: [0; 2],
+            all_workflows: [0; 2],
+            nearest: None,
+        }
     }
 }
 
 impl Performer {
+    /// Counts the workflows with running instances. If the room is short for all of them together,
+    /// it tells those that have not noticed yet, since their steps may be in queues already.
+    #[cold]
+    pub(crate) fn count_workflows(&mut self) {
+        let all = || self.stores.iter().flat_map(Store::workflows);
+        self.room.count_ns = self.now.ns + COUNT_NS[0] + COUNT_NS[1] * all().count() as u64;
+        let Some(budget) = &self.budget else { return };
+        let running = Vec::from_iter(all().filter_map(|(id, it)| Some((it.nearest()?, id, it))));
+        let own = [running.len() as u64, running.iter().map(|it| it.2.running_bytes()).sum()];
+        let all @ [_, bytes] = budget.count_workflows(&mut self.room.own_workflows, own);
+        self.room.all_workflows = all;
+        self.room.nearest = running.iter().min_by_key(|it| (it.0, it.1.0)).map(|it| it.1);
+        let is_short = |flow| self.room_of(flow).is_some_and(|it| it.0.free_bytes < bytes);
+        let unaware = running.iter().filter(|it| !it.2.is_rationing() && is_short(it.1));
+        Vec::from_iter(unaware.map(|it| it.1)).into_iter().for_each(|flow| self.send_steps(flow));
+    }
+
     /// Tells a workflow how much room there is.
     pub(super) fn tell_room(&mut self, flow: QueueId) {
         let Some((room, _)) = self.room_of(flow) else { return };
@@ -99,7 +144,13 @@ impl Performer {
         let left = |percent: u64| (bytes / 100 * percent).saturating_sub(used);
         let free_bytes = left(INSTANCES_PERCENT) + spare.min(4 * left(SHED_PUTS_PERCENT));
         let instance_bytes_max = bytes / INSTANCE_MEMORY_DIVISOR;
-        let mut room = Room { free_bytes, bytes, instance_bytes_max, kept_by_parents };
+        let crowd = Crowd {
+            workflows: self.room.all_workflows[0],
+            bytes: self.room.all_workflows[1],
+            turn: (xxhash_rust::xxh3::xxh3_64(&flow.0.to_le_bytes()) >> 32) + self.now.ns / TURN_NS,
+            is_nearest: self.room.nearest == Some(flow),
+        };
+        let mut room = Room { free_bytes, bytes, instance_bytes_max, kept_by_parents, crowd };
         if store.is_recorded(flow) {
             let (disk_bytes, free_bytes) = (self.room.disk_bytes, self.checkpoint_room_bytes);
             room.instance_bytes_max =
@@ -190,7 +241,8 @@ impl Performer {
         let (store, bytes) = (self.stores.get(put.queue), put.records.as_bytes().len());
         if let Some(workflow) = store.workflow(put.queue) {
             let is_urgent = || put.records.iter().all(|it| workflow.is_urgent_result(&it));
-            return self.admit_result(put.queue, bytes, is_urgent);
+            let is_urgent = || self.knows_room(workflow) && is_urgent();
+            return self.admit_state(put.queue, bytes, is_urgent);
         }
         let Err(why) = self.may_store_in(put.queue) else { return Ok(()) };
         // The end of its job frees a request. A caller with many answers can read these instead.
@@ -200,6 +252,28 @@ impl Performer {
         }
         let is_awaited = || store.messages_ahead(put.queue, 0).is_ok_and(|it| it < FEW_STEPS);
         self.admit_result(put.queue, bytes, || has_few && is_awaited() && !is_progress(put.records))
+    }
+
+    /// Returns false if a workflow may still believe that it has the last room to itself.
+    fn knows_room(&self, workflow: &Workflow) -> bool {
+        workflow.is_rationing() || self.room.all_workflows[0] <= 1
+    }
+
+    /// Claims room for a result that its instance keeps, and that each checkpoint has to hold.
+    fn admit_state(
+        &self,
+        flow: QueueId,
+        bytes: usize,
+        is_urgent: impl Fn() -> bool,
+    ) -> Result<(), Rejection> {
+        if bytes <= SHORT_BYTES || !self.stores.get(flow).is_recorded(flow) {
+            return self.admit_result(flow, bytes, is_urgent);
+        }
+        let claimed = self.room.state_bytes.get() + bytes as u64;
+        if claimed > self.checkpoint_room_bytes && !is_urgent() {
+            return Err(NO_DISK);
+        }
+        self.admit_result(flow, bytes, is_urgent).map(|()| self.room.state_bytes.set(claimed))
     }
 
     /// Claims room for a signal, or for a result that an operator gives a step.
