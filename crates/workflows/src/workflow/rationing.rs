@@ -351,6 +351,13 @@ impl Workflow {
             .is_none_or(|(place, _, step)| step.starts_workflow() || self.is_urgent(place.id))
     }
 
+    /// Returns the free bytes that a result has to leave: half of what its step had to. So results
+    /// that arrive all at once cannot take the room of later steps.
+    pub fn kept_from(&self, message: &Record<'_>) -> u64 {
+        let standing = self.find_step_of(message).and_then(|(place, ..)| self.standing(place.id));
+        standing.map_or(0, |it| self.rationing.steps_bytes * u64::from(it.rank.distance) / 512)
+    }
+
     /// Lets an instance use all room, because its parent is a leader.
     pub fn urge(&mut self, id: &str) {
         let found = self.instances.get_key_value(id).filter(|it| it.1.status == Status::Running);

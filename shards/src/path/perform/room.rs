@@ -152,7 +152,7 @@ impl Performer {
         };
         let mut room = Room { free_bytes, bytes, instance_bytes_max, kept_by_parents, crowd };
         if store.is_recorded(flow) {
-            let (disk_bytes, free_bytes) = (self.room.disk_bytes, self.checkpoint_room_bytes);
+            let (disk_bytes, free_bytes) = (self.room.disk_bytes, self.disk_for_results());
             room.instance_bytes_max =
                 room.instance_bytes_max.min(disk_bytes / INSTANCE_DISK_DIVISOR);
             if free_bytes < room.free_bytes {
@@ -240,9 +240,7 @@ impl Performer {
     pub(super) fn admit_answer(&self, put: &Put<'_>) -> Result<(), Rejection> {
         let (store, bytes) = (self.stores.get(put.queue), put.records.as_bytes().len());
         if let Some(workflow) = store.workflow(put.queue) {
-            let is_urgent = || put.records.iter().all(|it| workflow.is_urgent_result(&it));
-            let is_urgent = || self.knows_room(workflow) && is_urgent();
-            return self.admit_state(put.queue, bytes, is_urgent);
+            return self.admit_to_workflow(put, workflow);
         }
         let Err(why) = self.may_store_in(put.queue) else { return Ok(()) };
         // The end of its job frees a request. A caller with many answers can read these instead.
@@ -254,26 +252,30 @@ impl Performer {
         self.admit_result(put.queue, bytes, || has_few && is_awaited() && !is_progress(put.records))
     }
 
-    /// Returns false if a workflow may still believe that it has the last room to itself.
-    fn knows_room(&self, workflow: &Workflow) -> bool {
-        workflow.is_rationing() || self.room.all_workflows[0] <= 1
-    }
-
-    /// Claims room for a result that its instance keeps, and that each checkpoint has to hold.
-    fn admit_state(
-        &self,
-        flow: QueueId,
-        bytes: usize,
-        is_urgent: impl Fn() -> bool,
-    ) -> Result<(), Rejection> {
+    /// Claims room for results that instances keep, and that each checkpoint has to hold.
+    fn admit_to_workflow(&self, put: &Put<'_>, workflow: &Workflow) -> Result<(), Rejection> {
+        let (flow, bytes) = (put.queue, put.records.as_bytes().len());
+        let [workflows, all_bytes] = self.room.all_workflows;
+        // One that does not ration its steps yet believes that it has the last room to itself.
+        let is_urgent = || {
+            (workflow.is_rationing() || workflows <= 1)
+                && put.records.iter().all(|it| workflow.is_urgent_result(&it))
+        };
         if bytes <= SHORT_BYTES || !self.stores.get(flow).is_recorded(flow) {
             return self.admit_result(flow, bytes, is_urgent);
         }
-        let claimed = self.room.state_bytes.get() + bytes as u64;
-        if claimed > self.checkpoint_room_bytes && !is_urgent() {
+        let (claimed, free) = (self.room.state_bytes.get() + bytes as u64, self.disk_for_results());
+        let kept = || put.records.iter().map(|it| workflow.kept_from(&it)).max().unwrap_or(0);
+        if free < claimed + all_bytes && free < claimed + kept() && !is_urgent() {
             return Err(NO_DISK);
         }
         self.admit_result(flow, bytes, is_urgent).map(|()| self.room.state_bytes.set(claimed))
+    }
+
+    /// Returns the bytes of results that fit the disk. The log has each of them twice, which takes
+    /// as much from the room for checkpoints as the result itself.
+    fn disk_for_results(&self) -> u64 {
+        self.checkpoint_room_bytes / 2
     }
 
     /// Claims room for a signal, or for a result that an operator gives a step.
