@@ -420,8 +420,8 @@ impl Workflow {
         None
     }
 
-    /// Continues the search for steps that have to be recalled. It also finds a leader among
-    /// instances that only wait for their children.
+    /// Continues the search for steps that have to be recalled. It also finds a leader, which
+    /// may only wait for its children.
     pub fn recall(&mut self, now: Now, record: Recorder<'_>) {
         let is_parent = self.last_steps().iter().any(Step::starts_workflow);
         let rationing = &mut self.rationing;
@@ -440,9 +440,7 @@ impl Workflow {
                 return self.rationing.search = (next_ms, None, false);
             };
             if let Some(Standing { rank, out: out @ 1.., .. }) = self.standing(&id) {
-                if is_parent {
-                    self.propose(id.clone(), rank);
-                }
+                self.propose(id.clone(), rank);
                 let kept = 2 * self.rationing.own_window(&id, rank);
                 let most = u64::from(out).saturating_sub(kept).min(left as u64) as usize;
                 if most > 0 && self.rationing.has_excess(rank) {

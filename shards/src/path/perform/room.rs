@@ -266,7 +266,9 @@ impl Performer {
         }
         let (claimed, free) = (self.room.state_bytes.get() + bytes as u64, self.disk_for_results());
         let kept = || put.records.iter().map(|it| workflow.kept_from(&it)).max().unwrap_or(0);
-        if free < claimed + all_bytes && free < claimed + kept() && !is_urgent() {
+        // Results that arrive together must not all count as urgent before it has noticed them.
+        let is_told = workflow.is_rationing() || self.room.state_bytes.get() <= SHORT_BYTES as u64;
+        if free < claimed + all_bytes && free < claimed + kept() && !(is_told && is_urgent()) {
             return Err(NO_DISK);
         }
         self.admit_result(flow, bytes, is_urgent).map(|()| self.room.state_bytes.set(claimed))
