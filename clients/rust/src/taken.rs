@@ -175,7 +175,7 @@ impl Taken {
         let Some(tracked) = &self.tracker.0 else { return };
         tracked.settled.fetch_add(settlement.settled, Ordering::Relaxed);
         if let Some(unsettled) = &tracked.unsettled {
-            let _ = unsettled.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| {
+            let _ = unsettled.try_update(Ordering::Relaxed, Ordering::Relaxed, |count| {
                 Some(count.saturating_sub(settlement.settled))
             });
         }

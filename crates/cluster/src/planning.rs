@@ -100,7 +100,7 @@ impl Plan {
         if kept.len() < wanted {
             others.map(|to| new(from, to)).min_by_key(cost)
         } else if from.is_some() {
-            Some(new(from, None)).filter(|_| wanted > 0)
+            (wanted > 0).then(|| new(from, None))
         } else if kept.len() > wanted {
             kept.iter().map(|from| new(Some(*from), None)).min_by_key(cost)
         } else {

@@ -188,7 +188,7 @@ mod tests {
     fn each_byte_of_a_label_is_checked() {
         for (length, at) in (1..26).flat_map(|length| (0..length).map(move |at| (length, at))) {
             for (other, byte) in
-                [b' ', b'~'].into_iter().flat_map(|it| (0..=255).map(move |byte| (it, byte)))
+                b" ~".iter().copied().flat_map(|it| (0..=255).map(move |byte| (it, byte)))
             {
                 let mut label = vec![other; length];
                 label[at] = byte;

@@ -150,7 +150,7 @@ impl Task {
     }
 
     fn numbers(&self, progress: Progress) -> Option<(u64, u64)> {
-        let mut reader = Reader::new(Some(&*self.text).filter(|_| self.progress == progress)?);
+        let mut reader = Reader::new((self.progress == progress).then_some(&*self.text)?);
         Some((reader.u64().ok()?, reader.u64().ok()?))
     }
 

@@ -284,7 +284,7 @@ impl CheckpointWriter {
         for (partition, of_partition) in (0..=u8::MAX).zip(&all) {
             let (mut part, mut before) = (vec![partition], None);
             for (key, extent) in of_partition.after(None) {
-                let key = Some(key).filter(|_| before.replace(key) != Some(key));
+                let key = (before.replace(key) != Some(key)).then_some(key);
                 places::encode(key, (extent, files[&extent.file.stored.header.name()]), &mut part);
                 if part.len() >= PART_BYTES {
                     self.add(PLACES, &std::mem::replace(&mut part, vec![partition]))?;

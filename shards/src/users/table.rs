@@ -138,7 +138,7 @@ impl Account {
     pub(crate) fn optional_seat(&self) -> Result<Seat, Rejection> {
         let (limit, connections) = (self.limits.connections, &self.usage.connections);
         let count = |used| (limit == 0 || used < limit.div_ceil(2)).then_some(used + 1);
-        let counted = connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count);
+        let counted = connections.try_update(Ordering::Relaxed, Ordering::Relaxed, count);
         counted.map(|_| Seat(Arc::clone(&self.usage))).or(Err(NO_ROOM_FOR_OPTIONAL))
     }
 }
@@ -301,7 +301,7 @@ impl Rate {
         let takes_ns = u64::try_from(takes_ns).unwrap_or(u64::MAX);
         let earliest = now_ns.saturating_sub(BURST_NS);
         let pay = |paid: u64| Some(paid.max(earliest).saturating_add(takes_ns));
-        let _ = self.paid_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
+        let _ = self.paid_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, pay);
     }
 }
 

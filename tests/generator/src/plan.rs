@@ -174,7 +174,7 @@ fn weights(
         weights.push((Control("set_schedule"), 2));
     }
     weights.extend(has_workflows.then_some((Workflow("signal"), 1)));
-    let starts = Some(Workflow("start")).filter(|_| has_workflows);
+    let starts = has_workflows.then_some(Workflow("start"));
     for basic in [Kind::Put, Kind::Take, Kind::Finish].map(Frame).into_iter().chain(starts) {
         weights.push((basic, share * chance.pick(&[1, 2, 8])));
     }

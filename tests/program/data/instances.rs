@@ -40,7 +40,7 @@ fn start(client: &Client, definition: &str, count: u64) {
 
 fn put_starts(client: &Client, count: u64) {
     let mut batch = Batch::default();
-    (0..count).for_each(|_| _ = batch.add(&NewMessage::new("in")).expect("it fits"));
+    (0..count).for_each(|_| batch.add(&NewMessage::new("in")).expect("it fits"));
     client.put_batch(client.open("flow.flow").expect("defined"), &batch).expect("accepted");
 }
 

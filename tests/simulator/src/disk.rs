@@ -107,7 +107,7 @@ impl SimDisk {
         {
             undo.under_way = Some(shard);
         }
-        self.begin(shard, Work { result: 0, syncs: Some(file.clone()).filter(|_| !lies) });
+        self.begin(shard, Work { result: 0, syncs: (!lies).then(|| file.clone()) });
     }
 
     fn begin(&mut self, shard: usize, work: Work) {

@@ -34,7 +34,7 @@ pub fn play(year: Year, shards: Option<usize>, heap_bytes: fn() -> u64) -> Check
     let trial = Trial::default().with(Size::SmallSegment, 8 << 10);
     // Each checkpoint is then written in slices, and compared with a whole replay.
     let slice_bytes = year.seed.is_multiple_of(3).then_some(500 * year.orders as u32);
-    let trial = slice_bytes.into_iter().fold(trial, |it, bytes| it.with(Size::Slice, bytes));
+    let trial = slice_bytes.map_or(trial, |bytes| trial.with(Size::Slice, bytes));
     trial.with(Size::MiddleSegment, 20 << 10).run(|| play_in_trial(year, shards, heap_bytes)).0
 }
 

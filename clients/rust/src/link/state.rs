@@ -88,7 +88,7 @@ impl ClientState {
     /// Changes the state; a closed client stays closed.
     pub fn set(&self, state: State) {
         let change = |now: u8| (STATES[usize::from(now)] != State::Closed).then_some(state as u8);
-        let before = self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
+        let before = self.state.try_update(Ordering::Relaxed, Ordering::Relaxed, change);
         if before.is_ok_and(|before| before != state as u8) {
             self.changed.notify(usize::MAX);
         }

@@ -414,7 +414,7 @@ impl KeyStates {
 
     /// Notes that the key of a message does not count it.
     pub fn note_passed(&mut self, slot: u32, sequence: u64) {
-        self.passed.extend(Some(sequence).filter(|_| slot != NO_KEY));
+        self.passed.extend((slot != NO_KEY).then_some(sequence));
     }
 
     /// Returns true if a message with this key is in flight, or is the next one to be delivered.

@@ -40,7 +40,11 @@ impl Performer {
     fn take_series(&mut self, origin: Origin, bytes: &[u8], out: &mut Vec<u8>) -> u32 {
         let first = SingleTake::first(bytes).expect("the series begins with it");
         let Some(take) = first.decode() else { return 0 };
-        let frames = bytes.chunks_exact(SingleTake::BYTES).map_while(SingleTake::first);
+        let frames = bytes
+            .as_chunks::<{ SingleTake::BYTES }>()
+            .0
+            .iter()
+            .map_while(|it| SingleTake::first(it));
         let ids = frames.take_while(|next| next.body == first.body).map(|next| next.ids);
         let deliver = |ids, lease, message: (u64, u32, &[u8])| {
             reply::single_message(out, ids, lease, message);
@@ -51,7 +55,8 @@ impl Performer {
     }
 
     fn ack_series(&mut self, queue: QueueId, bytes: &[u8], out: &mut Vec<u8>) -> u32 {
-        let frames = bytes.chunks_exact(SingleAck::BYTES).map_while(SingleAck::first);
+        let frames =
+            bytes.as_chunks::<{ SingleAck::BYTES }>().0.iter().map_while(|it| SingleAck::first(it));
         let leases = frames.take_while(|ack| ack.queue == queue).map(|ack| (ack.ids, ack.lease));
         let settlement = Settlement { settled: 1, stale: 0, unknown: 0 };
         let confirm = |ids| reply::settled(out, Kind::Ack, ids, settlement, &[]);

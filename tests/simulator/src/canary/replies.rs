@@ -63,7 +63,7 @@ fn stale_settles(frame: Frame<'_>, whole: &[u8], out: &mut Vec<u8>) {
     let body = &mut out[start + HEADER_BYTES..];
     body[..4].copy_from_slice(&(number(0) + number(4)).to_le_bytes());
     body[4..8].fill(0);
-    for verdict in body[16..].chunks_exact_mut(12).filter(|verdict| verdict[8] == 2) {
+    for verdict in body[16..].as_chunks_mut::<12>().0.iter_mut().filter(|verdict| verdict[8] == 2) {
         verdict[8] = 1;
     }
 }
