@@ -40,8 +40,6 @@ const RECALLED_MAX: usize = 128;
 /// Milliseconds between two looks at the room, and after a search that has found nothing to recall.
 const LOOK_MS: u64 = 50;
 const REST_MS: u64 = 1_000;
-/// So many workflows do not share their room. They are often a parent and its children.
-const UNSHARED_MAX: u64 = 2;
 /// The unit in which the sizes of large instances are counted.
 const LARGE_BYTES: u64 = 1 << 20;
 
@@ -271,7 +269,9 @@ impl Workflow {
         let divisor = if steps().any(|it| it.each.is_some()) { 1 } else { 2 };
         let is_nested = self.rationing.children > 0 || steps().any(Step::starts_workflow);
         let (own, crowd) = (self.running_bytes(), room.crowd);
-        let workflows = if crowd.workflows > UNSHARED_MAX { crowd.workflows } else { 0 };
+        // A parent and its children divide the room by their own rule.
+        let workflows =
+            if crowd.workflows > 1 + u64::from(is_nested) { crowd.workflows } else { 0 };
         let with_others = |each: u64| crowd.bytes.min(workflows.saturating_mul(each)).max(own);
         // Instances that have no results yet would otherwise count for almost nothing.
         let shared = with_others(own + self.counts[Status::Running as usize] * STEP_BYTES);

@@ -29,6 +29,9 @@ const _: () = assert!(SHED_PUTS_PERCENT < INSTANCES_PERCENT, "puts leave room fo
 /// this fraction of the disk, which has it in two checkpoints and in the log.
 const INSTANCE_MEMORY_DIVISOR: u64 = 3;
 const INSTANCE_DISK_DIVISOR: u64 = 4;
+/// Only leaders and last steps may use this fraction of the disk, up to so many bytes.
+const LEADERS_DISK_DIVISOR: u64 = 16;
+const LEADERS_DISK_BYTES_MAX: u64 = 16 << 20;
 /// Percent of the memory budget for a step's long payload that has to stay in memory.
 const LONG_PAYLOAD_PERCENT: u64 = 40;
 /// How long the room of such a payload stays promised after its last chunk.
@@ -277,7 +280,8 @@ impl Performer {
     /// Returns the bytes of results that fit the disk. The log has each of them twice, which takes
     /// as much from the room for checkpoints as the result itself.
     fn disk_for_results(&self) -> u64 {
-        self.checkpoint_room_bytes / 2
+        let for_leaders = (self.room.disk_bytes / LEADERS_DISK_DIVISOR).min(LEADERS_DISK_BYTES_MAX);
+        self.checkpoint_room_bytes.saturating_sub(for_leaders) / 2
     }
 
     /// Claims room for a signal, or for a result that an operator gives a step.
