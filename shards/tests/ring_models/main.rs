@@ -41,6 +41,8 @@ enum Weakened {
     Commits,
 }
 
+const IS_CHILD: &str = "RING_MODEL_CHILD";
+
 // All threads of a model run on the thread of its test.
 thread_local! {
     static WEAKENED: Cell<Weakened> = const { Cell::new(Weakened::Nothing) };
@@ -49,6 +51,9 @@ thread_local! {
 
 /// Runs all schedules with up to so many preemptions, or with `LOOM_MAX_PREEMPTIONS`.
 fn check(model: fn(), preemptions: usize, weakened: Weakened) {
+    if weakened != Weakened::Nothing && std::env::var_os(IS_CHILD).is_none() {
+        return check_in_child();
+    }
     WEAKENED.set(weakened);
     SCHEDULES.set(0);
     let mut builder = loom::model::Builder::new();
@@ -58,4 +63,15 @@ fn check(model: fn(), preemptions: usize, weakened: Weakened) {
         model();
     });
     println!("{} schedules", SCHEDULES.get());
+}
+
+/// Runs the current test in another process, and repeats its panic. Loom aborts when it unwinds the
+/// other threads of a model that has failed.
+fn check_in_child() {
+    let (program, thread) = (std::env::current_exe().expect("it runs"), std::thread::current());
+    let mut child = std::process::Command::new(program);
+    child.args([thread.name().expect("it is a test"), "--exact", "--nocapture"]).env(IS_CHILD, "1");
+    let said = child.output().expect("it starts").stderr;
+    let said = String::from_utf8_lossy(&said);
+    assert!(!said.contains("panicked"), "{said}");
 }

@@ -32,9 +32,9 @@ const DISK_MIB: u64 = 128;
 const ALLOWANCE_MIB: u64 = 16;
 /// What a `data` command may have: see docs/storage.md.
 const COMMAND_MIB: u64 = 32;
-/// The cap on private mappings, which include the unused parts of stacks. An allocation beyond it
-/// ends the server, however briefly it was needed.
-const CAP_MIB: u64 = 256;
+/// The cap on further private mappings between two looks. An allocation beyond it ends the server,
+/// however briefly it was needed. A fixed cap would also count the addresses of freed memory.
+const CAP_MIB: u64 = 2 * MEMORY_MIB;
 
 /// The longest load of a round. Short rounds try more seeds.
 const LOAD: Duration = Duration::from_secs(6);
@@ -153,7 +153,7 @@ impl Run<'_> {
                         server.said()
                     ));
                 }
-                server.cap_data(CAP_MIB << 20);
+                server.cap_growth(CAP_MIB << 20);
                 self.peak_mib = self.peak_mib.max(private_mib(server.process_id()));
             }
             if self.peak_mib > MEMORY_MIB + ALLOWANCE_MIB * (1 + u64::from(shards)) {

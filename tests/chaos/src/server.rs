@@ -194,10 +194,11 @@ impl Server {
         self.child.id()
     }
 
-    /// Limits its private memory for good.
-    pub fn cap_data(&self, bytes: u64) {
-        // It fails if the server has ended, which shows elsewhere.
-        let cap = Rlimit { current: Some(bytes), maximum: Some(bytes) };
+    /// Lets its private mappings grow by at most so many bytes, until the next call.
+    pub fn cap_growth(&self, bytes: u64) {
+        // Both fail if the server has ended, which shows elsewhere.
+        let Ok(mapped_kib) = number_of(self.process_id(), "status", "VmData:", 0) else { return };
+        let cap = Rlimit { current: Some((mapped_kib << 10) + bytes), maximum: None };
         let _ = prlimit(Some(self.id()), Resource::Data, cap);
     }
 }

@@ -1,6 +1,6 @@
 //! Judges progress: once the load has stopped, an operator resumes everything, and workers then
-//! have to be able to finish all messages and instances. Nothing is purged for that, and only failed
-//! instances are cancelled, since they keep their room until an operator acts.
+//! have to be able to finish all messages and instances. Nothing is purged for that, and only
+//! failed instances are cancelled, since they keep their room until an operator acts.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,8 @@ pub trait Stage {
 pub fn drain(generator: &mut Generator, stage: &mut dyn Stage) -> Checked {
     (generator.is_active, generator.is_leaving) = (false, true);
     let (chance, refusal) = (generator.chance.fork(), String::new());
-    let mut drain = Drain { stage, generator, peer: None, chance, results: 0, refusal };
+    let mut drain =
+        Drain { stage, generator, peer: None, chance, results: 0, is_stalled: false, refusal };
     drain.until_done("workers cannot finish", Drain::work)?;
     drain.until_done("queues cannot be deleted", Drain::delete_all)?;
     drain.until_done("the room does not return", Drain::put_again)?;
@@ -81,6 +82,8 @@ struct Drain<'a> {
     chance: Chance,
     /// How many jobs it has finished with a result.
     results: u64,
+    /// Whether the last pass has finished nothing.
+    is_stalled: bool,
     /// The last refusal, which often explains a failure.
     refusal: String,
 }
@@ -108,7 +111,7 @@ impl Drain<'_> {
                 return Err(format!("{failure}: {:?}; last refusal: {}", now.left, self.refusal));
             }
             self.stage.rest(((now_ns - since_ns) / 4).clamp(1_000, REST_NS_MAX));
-            before = now;
+            (self.is_stalled, before) = (now.finished == 0, now);
         }
     }
 
@@ -255,12 +258,15 @@ impl Drain<'_> {
             && let Some(records) = delivery.records
         {
             let records = Vec::from_iter(records.iter());
-            let is_long = self.results < LONG_RESULTS;
+            let (is_long, is_stalled) = (self.results < LONG_RESULTS, self.is_stalled);
             let result = "7".repeat(if is_long { self.generator.plan.result_bytes_max } else { 8 });
             let replies = self.exchange(records.len(), &mut |index, ids, out| {
                 let is_awaited = records[index].header(record::REPLY_TO).is_some();
+                let is_step = records[index].header("ringway-run").is_some();
                 let outcome = Outcome::Done(match needs_list(&records[index]) {
                     true => b"[1,2,3]",
+                    // The callers of a run may never read their answers: these wait behind calls.
+                    false if is_awaited && is_stalled && !is_step => b"short",
                     false if is_awaited => result.as_bytes(),
                     false => b"",
                 });

@@ -53,7 +53,7 @@ const NO_MEMORY: Rejection = Rejection::new(
 );
 const NO_DISK: Rejection = Rejection::new(
     Code::ResourceExhausted,
-    "the disk of the server is nearly full, and it keeps the rest for work that is nearer to its end",
+    "the disk of the server is nearly full, and the rest is for work that is nearer to its end",
 );
 const NEVER_FITS: Rejection = Rejection::new(
     Code::TooLarge,
