@@ -250,7 +250,7 @@ impl Drain<'_> {
     /// Takes and finishes the messages that are ready now. Returns their number.
     fn finish_some(&mut self, queue: QueueId, group: GroupId) -> Checked<u64> {
         let (bytes_max, wait_ms, lease_ms, acknowledged) = (0, 0, 10_000, false);
-        let take =
+        let mut take =
             Take { queue, messages_max: 100, bytes_max, wait_ms, lease_ms, group, acknowledged };
         let (mut finished, mut is_refused) = (0, false);
         while !is_refused
@@ -258,6 +258,18 @@ impl Drain<'_> {
             && let Some(records) = delivery.records
         {
             let records = Vec::from_iter(records.iter());
+            // Real producers can put millions of such messages.
+            if self.generator.plan.scale == Scale::Large
+                && records.iter().all(|it| it.header(record::REPLY_TO).is_none())
+            {
+                let (lease, range) = (delivery.lease, Range { first: 0, count: delivery.count() });
+                let all = Finish { queue, lease, range, outcome: Outcome::Done(b"") };
+                if !matches!(self.ask(Request::Finish(all))?.reply(), Reply::Refused { .. }) {
+                    (finished, take.messages_max) = (finished + u64::from(range.count), 1_000);
+                    continue;
+                }
+            }
+            take.messages_max = 100;
             let (is_long, is_stalled) = (self.results < LONG_RESULTS, self.is_stalled);
             let result = "7".repeat(if is_long { self.generator.plan.result_bytes_max } else { 8 });
             let replies = self.exchange(records.len(), &mut |index, ids, out| {

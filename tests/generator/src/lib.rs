@@ -80,10 +80,11 @@ impl Generator {
         &self.plan
     }
 
-    /// Describes the requests that have no answer yet.
+    /// Describes the requests that have no answer yet, also greetings.
     fn unanswered(&self) -> Vec<String> {
         let sent = self.users.iter().flatten().flat_map(|user| user.sent.values());
-        sent.filter(|it| !it.is_answered).map(|it| format!("{it:?}")).collect()
+        let sent = sent.filter(|it| !it.is_answered).map(|it| format!("{it:?}"));
+        sent.chain(self.users.iter().flatten().flat_map(|user| user.peer.waiting())).collect()
     }
 
     /// Returns true if the last request was refused, and none has been attempted since.
