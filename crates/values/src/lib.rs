@@ -38,14 +38,12 @@ pub fn milliseconds(duration: Duration) -> u64 {
 
 /// Reads a number of bytes: `4096`, `64KiB`, `1.5GB`.
 pub fn size(text: &str) -> Result<u64, String> {
-    count(text).or_else(|_| {
-        match without_separators(text).replace(char::is_whitespace, " ").parse() {
-            Ok(bytesize::ByteSize(u64::MAX)) => Err(refusal(text, "is too large", "write less")),
-            Ok(bytesize::ByteSize(bytes)) => Ok(bytes),
-            Err(_) => {
-                Err(refusal(text, "is not a size in bytes", "write one like 64KiB, 256MiB or 1GiB"))
-            }
-        }
+    let plain = without_separators(text).replace(char::is_whitespace, " ");
+    // Without a unit, only a count is a size: `1.000` could be one byte or a thousand.
+    count(text).or_else(|_| match plain.ends_with(char::is_alphabetic).then(|| plain.parse()) {
+        Some(Ok(bytesize::ByteSize(u64::MAX))) => Err(refusal(text, "is too large", "write less")),
+        Some(Ok(bytesize::ByteSize(bytes))) => Ok(bytes),
+        _ => Err(refusal(text, "is not a size in bytes", "write one like 64KiB, 256MiB or 1GiB")),
     })
 }
 

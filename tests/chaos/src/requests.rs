@@ -38,8 +38,9 @@ const CAP_MIB: u64 = 2 * MEMORY_MIB;
 
 /// The longest load of a round. Short rounds try more seeds.
 const LOAD: Duration = Duration::from_secs(6);
-/// The longest time for any part of a round.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// The longest time for any part of a round. The drain itself notices much sooner if work stands
+/// still, but half a million messages take minutes on a busy host.
+const PATIENCE: Duration = Duration::from_secs(900);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 const OPENAPI: &str = include_str!("../../../crates/gateway/src/http/openapi.json");
