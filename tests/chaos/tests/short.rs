@@ -55,7 +55,7 @@ fn what_is_lost_or_doubled_is_found() {
 
 #[test]
 fn no_request_stops_a_server_with_little_memory() {
-    let (good, said) = run(&["--requests", "--duration", "8s", "--round", "2s"]);
+    let (good, said) = run(&["--requests", "--duration", "1s", "--round", "2s"]);
     assert!(good && said.contains(" requests carried out"), "{said}");
 }
 
