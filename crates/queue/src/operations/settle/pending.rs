@@ -59,11 +59,13 @@ impl Store {
         claimed: bool,
         now: Now,
     ) {
-        if self.catalog.at(holder.slot).may_have_handlers() && !self.segments.is_ready(&piece) {
-            return self.postpone_dead_letter(holder, piece, reason, claimed, now);
-        }
         let mut run = None::<Piece>;
         while piece.count > 0 {
+            // That the first record of a piece is in memory says nothing about the later ones.
+            if self.catalog.at(holder.slot).may_have_handlers() && !self.segments.is_ready(&piece) {
+                self.postpone_dead_letter(holder, piece, reason, claimed, now);
+                break;
+            }
             let next = piece.sequence + 1;
             let one = self.segments.split(&mut piece, next);
             if self.lacks_room_for_failure(holder.slot, &one) {
