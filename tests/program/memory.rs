@@ -1,5 +1,6 @@
 //! A server that is short of memory: it refuses in steps, serves takes, and is never killed.
 
+mod calls;
 mod indexes;
 mod replies;
 

@@ -19,7 +19,6 @@ use crate::limits::{COUNT_NS, COUNTED_PER_CALL_MAX};
 use crate::log::blobs::Blob;
 use crate::log::logs::SCHEDULED;
 use crate::log::segment::Segment;
-use crate::log::segments::segment_bytes;
 use crate::log::share::{Bytes, LeaseShare, Share};
 use crate::state::account::{Account, Owned};
 use crate::state::catalog::Catalog;
@@ -80,6 +79,11 @@ impl Store {
         Ok((priority.into()..SCHEDULED).filter_map(|it| logs.get(it)).map(|it| it.live).sum())
     }
 
+    /// Returns the number of messages that the consumers of a queue have, or could take now.
+    pub fn readable_messages(&self, id: QueueId) -> Result<u64, Rejection> {
+        self.catalog.get(id).map(|queue| queue.ready() + queue.leased())
+    }
+
     /// Returns the memory with which a queue detects repeated puts.
     pub fn dedup_bytes(&self, id: QueueId) -> Result<u64, Rejection> {
         Ok(self.catalog.get(id)?.account.own.dedup_bytes)
@@ -134,8 +138,8 @@ impl Store {
             if let Some(queue) = queue.filter(|queue| !queue.options.level.is_memory()) {
                 let is_plain =
                     !queue.has_attributes && !queue.has_headers && !queue.name.is_dead_letter();
-                let small_bytes = segment_bytes()[0] as u32;
-                segment.add_rows(&mut new, (is_plain, continues), small_bytes, &mut books.reader);
+                let sizes = queue.usual_segment_bytes();
+                segment.add_rows(&mut new, (is_plain, continues), sizes, &mut books.reader);
             }
             (segment.is_changed, counted) = (false, counted + 1);
             rebook::<Segment>(catalog, &mut books.objects, old, new);

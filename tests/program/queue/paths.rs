@@ -42,6 +42,20 @@ fn dead_letters_are_brought_back_by_reason() {
 }
 
 #[test]
+fn whatever_reaches_the_dead_letters_of_a_queue_is_forwarded() {
+    let server = Server::start(&["--shards", "2"]);
+    server.queue(&["declare", "failed"]).well();
+    server.queue(&["declare", "jobs", "--dead-letters", "failed"]).well();
+    server.queue(&["declare", "jobs.dead"]).well();
+    let forwarded = || server.queue(&["take", "failed", "--ack", "--wait", "30s"]).well();
+    server.queue(&["put", "jobs.dead", "put"]).well();
+    assert_eq!(forwarded(), "put\n");
+    server.queue(&["put", "jobs", "moved"]).well();
+    server.queue(&["move", "jobs", "jobs.dead"]).well();
+    assert_eq!(forwarded(), "moved\n");
+}
+
+#[test]
 fn a_published_name_reaches_what_is_bound_to_it() {
     let server = Server::start(&["--shards", "2"]);
     for (queue, pattern) in [("audit", "orders.>"), ("mails", "orders.*.paid")] {

@@ -214,6 +214,11 @@ impl ShardsUnderTest {
         data.wasted_bytes(queues).is_some_and(|bytes| bytes <= bytes_max)
     }
 
+    /// The number of messages in all queues.
+    pub fn messages(&mut self) -> u64 {
+        self.shards.iter_mut().map(|shard| shard.messages()).sum()
+    }
+
     /// Whether they store what they do.
     pub fn store(&self) -> bool {
         !matches!(self.storage, Storage::Memory)

@@ -79,8 +79,9 @@ impl Store {
         let segments = self.segments.slots.iter().filter(|it| it.is_in_log());
         let bytes = segments.filter_map(|it| {
             let [runs, ..] = it.done.runs(it.messages);
-            let (others, bytes) = it.borders(runs, segment_bytes()[0] as u32);
-            let groups = self.catalog.find(it.queue)?.groups.iter().count() as u64;
+            let queue = self.catalog.find(it.queue)?;
+            let (others, bytes) = it.borders(runs, queue.usual_segment_bytes());
+            let groups = queue.groups.iter().count() as u64;
             Some(u64::from(1 + others) * (u64::from(bytes) + groups * DONE_BYTES))
         });
         bytes.sum()

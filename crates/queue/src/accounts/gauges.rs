@@ -31,7 +31,11 @@ impl Store {
         };
         let (home, has_letters) = (self.catalog.open(home).ok(), holds(queue));
         self.read_queue(slot, has_letters && home.is_none(), now);
-        home.into_iter().for_each(|home| self.read_queue(home.slot() as u32, has_letters, now));
+        if let Some(home) = home.map(|home| home.slot() as u32) {
+            self.read_queue(home, has_letters, now);
+            // Puts, moves and renames fill it too, and a start would forward these messages.
+            self.watch_moves(home, now);
+        }
     }
 
     fn read_queue(&mut self, slot: u32, has_letters: bool, now: Now) {

@@ -568,8 +568,13 @@ impl Segments {
     /// Has a segment counted again if it has counted as a part of the one before it.
     pub(crate) fn separate(&mut self, slot: u32) {
         if slot != NIL && self.slots[slot].is_joined() {
-            self.tracker.note(&mut self.slots[slot].is_changed, slot);
+            self.count_again(slot);
         }
+    }
+
+    /// Has a segment counted again, although it has not changed.
+    pub(crate) fn count_again(&mut self, slot: u32) {
+        self.tracker.note(&mut self.slots[slot].is_changed, slot);
     }
 }
 

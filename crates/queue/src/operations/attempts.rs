@@ -54,6 +54,15 @@ impl Store {
         Caller::in_queue(&self.leased(finish).ok()??, self.name(finish.queue).ok()?)
     }
 
+    /// Returns the bytes that leave the queue when that message is acknowledged: none if another
+    /// group needs it, or if the queue keeps it.
+    pub fn bytes_freed_by(&self, finish: &Finish<'_>) -> usize {
+        let is_freed = |(_, one): &(usize, Piece)| {
+            self.catalog.at(finish.queue.slot() as u32).is_freed_by_one_end(&self.segments, one)
+        };
+        self.leased_piece(finish).filter(is_freed).map_or(0, |(_, one)| one.bytes as usize)
+    }
+
     /// Returns the index of the lease's group, and the first message that a finish names.
     pub(crate) fn leased_piece(&self, finish: &Finish<'_>) -> Option<(usize, Piece)> {
         let (slot, one) = self.leased_job(finish.queue, finish.lease, finish.range.first)?;

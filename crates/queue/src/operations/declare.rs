@@ -181,7 +181,13 @@ impl Store {
     ) -> QueueOptions {
         self.segments.changes.record(|| Change::Altered { queue: slot, options });
         let queue = self.catalog.at_mut(slot);
+        let sizes = queue.usual_segment_bytes();
         let before = std::mem::replace(&mut queue.options, options);
+        if queue.usual_segment_bytes() != sizes {
+            // The next checkpoint cuts the messages into other segments.
+            let slots = Vec::from_iter(queue.logs.iter().flat_map(|it| it.slots(&self.segments)));
+            slots.into_iter().for_each(|slot| self.segments.count_again(slot));
+        }
         queue.note_specialities();
         if options.dedup_ms == 0 {
             queue.memory = None;

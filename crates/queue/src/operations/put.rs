@@ -7,6 +7,8 @@ pub(crate) mod atomic;
 mod fifo;
 pub(crate) mod held;
 
+use std::ops::RangeInclusive;
+
 use ringway_protocol::record::record_bytes;
 use ringway_protocol::reply::PutOutcome;
 use ringway_protocol::request::{Producer, Put};
@@ -208,6 +210,12 @@ impl Queue {
         if !self.logs.make(priority).append(segments, record, 1, now) {
             self.append_to_new(segments, priority, record, 1, now);
         }
+    }
+
+    /// Returns the smallest and the largest size of the segments that it opens for short records.
+    pub(crate) fn usual_segment_bytes(&self) -> RangeInclusive<u32> {
+        let sizes = segment_bytes();
+        sizes[0] as u32..=sizes[size_for(u64::MAX, self.options.bytes_max)] as u32
     }
 
     /// Appends messages whose records are only on the disk: their number and length, their stub,

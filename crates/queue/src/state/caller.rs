@@ -169,6 +169,15 @@ pub enum Post {
     Report,
     /// A step that has returned from the dead letters. Its workflow accepts or refuses it at once.
     Replayed,
+    /// An answer that is no larger than the call which leaves the server for it. It needs no room
+    /// of its own, so it is accepted also while other answers wait.
+    Replacement,
+}
+
+impl Post {
+    /// All kinds, in the order of their numbers.
+    pub const ALL: [Self; 5] =
+        [Self::Step, Self::Answer, Self::Report, Self::Replayed, Self::Replacement];
 }
 
 impl Posting {

@@ -262,6 +262,12 @@ impl Queue {
         self.groups.iter().map(|(_, group)| group.leased).sum()
     }
 
+    /// Returns true if only one group needs a message, and the queue does not keep it afterwards.
+    pub fn is_freed_by_one_end(&self, segments: &Segments, one: &Piece) -> bool {
+        let log = self.logs.at(priority_of(one.sequence));
+        log.kept.is_none() && log.needing(&segments[one.segment], one.sequence) == 1
+    }
+
     pub(super) fn sum(&self, counter: impl Fn(&Group) -> u64) -> u64 {
         self.groups.iter().map(|(_, group)| counter(group)).sum()
     }

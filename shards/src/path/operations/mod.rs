@@ -134,6 +134,10 @@ impl Refusal {
         (code != 0).then(|| Self { code, sentence: body.into() })
     }
 
+    fn is_for_lack_of_room(&self) -> bool {
+        matches!(Code::from_number(self.code), Some(Code::Overloaded | Code::ResourceExhausted))
+    }
+
     /// Appends the refusal as the reply to a request of this kind.
     fn write(&self, out: &mut Vec<u8>, kind: Kind, (stream, request): (u32, u32)) {
         let header = Header { code: self.code, ..Header::reply(kind, Code::Ok, stream, request) };

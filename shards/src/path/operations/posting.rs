@@ -110,9 +110,16 @@ impl Runner<'_> {
         Ok(self.spawn((origin, Kind::Finish), None, |operation| async move {
             let mut stored = Ok(());
             if let Some((shard, posting)) = posting {
-                let body = |out: &mut Vec<u8>| posting.encode(Post::Answer, out);
-                let refusal = operation.ask(shard, BY_NAME, body, |_, it| Refusal::of(&it)).await;
-                if let Some(why) = refusal {
+                let put = async |post| {
+                    let body = |out: &mut Vec<u8>| posting.encode(post, out);
+                    operation.ask(shard, BY_NAME, body, |_, it| Refusal::of(&it)).await
+                };
+                // During an upgrade, only a host of the new version knows replacements.
+                if let Some(why) = put(Post::Answer).await
+                    && !(why.is_for_lack_of_room()
+                        && ending.post == Post::Replacement
+                        && put(ending.post).await.is_none())
+                {
                     let meaning = Code::from_number(why.code).and_then(|it| ending.despite(it));
                     stored = meaning.map_or(Err(why), |meaning| meaning.map_err(Refusal::from));
                 }

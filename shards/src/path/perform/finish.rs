@@ -38,6 +38,8 @@ pub struct Ending {
     report: Option<Report>,
     /// Whether the job can end without the posting if the queue of the caller does not exist.
     may_miss: bool,
+    /// The kind of the posting.
+    pub post: Post,
 }
 
 #[derive(Clone, Debug)]
@@ -79,7 +81,7 @@ impl Performer {
     ) -> Result<Performed, Rejection> {
         let (posting, ending) = self.plan_finish(asker.origin.identity.user, finish)?;
         if let Some(posting) = posting
-            && let Err(why) = self.post_here(&posting, Post::Answer)
+            && let Err(why) = self.post_here(&posting, ending.post)
         {
             ending.despite(why.code).unwrap_or(Err(why))?;
         }
@@ -140,7 +142,8 @@ impl Performer {
             }
             report = None;
         }
-        let mut ending = Ending { queue, lease, range, end, report, may_miss: true };
+        let mut ending =
+            Ending { queue, lease, range, end, report, may_miss: true, post: Post::Answer };
         let Some(caller) = self.stores.get(queue).caller(&finish) else {
             return Ok((None, ending));
         };
@@ -150,7 +153,11 @@ impl Performer {
             (Outcome::Done(_), _) if !may_answer => return Err(RESTRICTED),
             (Outcome::Done(result), _) => {
                 ending.may_miss = caller.ends_with_its_queue();
-                Some(caller.result(result)?)
+                let posting = caller.result(result)?;
+                if posting.records.len() <= self.stores.get(queue).bytes_freed_by(&finish) {
+                    ending.post = Post::Replacement;
+                }
+                Some(posting)
             }
             (Outcome::Progress(message), _) => caller.progress(message)?,
             (Outcome::Failed(failed), End::Fail(dead @ AfterFailure::Dead(..))) => {
@@ -256,9 +263,10 @@ impl Performer {
     /// Tells the sender of a posting where it is stored, or why it is not.
     pub fn note_posted(&mut self, sender: &Sender, outcome: Result<Stored, (Code, &str)>) {
         let is_refused = matches!(outcome, Err((Code::NoSuchQueue | Code::Conflict, _)));
+        let is_answer = matches!(sender.post(), Post::Answer | Post::Replacement);
         let outcome = match outcome {
             // A caller whose queue is gone no longer waits for the answer.
-            Err((Code::NoSuchQueue, _)) if sender.post() == Post::Answer => Ok(None),
+            Err((Code::NoSuchQueue, _)) if is_answer => Ok(None),
             outcome => outcome.map(Some).map_err(|(_, sentence)| sentence),
         };
         match sender {
@@ -321,7 +329,7 @@ impl Performer {
     fn post(&mut self, name: &str, records: Records<'_>, post: Post) -> Result<Stored, Rejection> {
         let queue = self.open_for(name, post)?;
         let sequence = match post {
-            Post::Answer => self.put_answer(&Put::new(queue, records))?,
+            Post::Answer | Post::Replacement => self.put_answer(&Put::new(queue, records), post)?,
             Post::Report => self.enqueue(UserId::PROCESS, queue, records)?,
             Post::Replayed => {
                 let store = self.stores.of(queue);
@@ -345,8 +353,8 @@ impl Performer {
         Ok(self.stored.first_sequence())
     }
 
-    fn put_answer(&mut self, put: &Put<'_>) -> Result<u64, Rejection> {
-        self.admit_answer(put)?;
+    fn put_answer(&mut self, put: &Put<'_>, post: Post) -> Result<u64, Rejection> {
+        self.admit_answer(put, post)?;
         self.stores.of(put.queue).put_answer(put, self.now, &mut self.stored)?;
         self.note_put(put);
         Ok(self.stored.first_sequence())
@@ -356,9 +364,7 @@ impl Performer {
 /// Reads an [encoded](Posting::encode) posting: the name of its queue, its records and its kind.
 fn read_posting(body: &[u8]) -> Result<(&str, Records<'_>, Post), Rejection> {
     let mut reader = Reader::new(body);
-    let post = [Post::Step, Post::Answer, Post::Report, Post::Replayed]
-        .get(usize::from(reader.u8()?))
-        .copied();
+    let post = Post::ALL.get(usize::from(reader.u8()?)).copied();
     let post = post.ok_or(Rejection::malformed("a shard sends an unknown kind of posting"))?;
     let (length, count) = (reader.u8()?, reader.u32()?);
     let name = text(reader.bytes(length.into())?)?;
@@ -407,7 +413,8 @@ impl Sender {
     pub fn post(&self) -> Post {
         match self {
             Self::Workflow(_, ticket) if !ticket.is_answer => Post::Step,
-            Self::Workflow(..) | Self::DeadLetter(_) | Self::Ended | Self::Lane(_) => Post::Answer,
+            Self::Workflow(..) | Self::DeadLetter(_) | Self::Ended => Post::Answer,
+            Self::Lane(ending) => ending.post,
             Self::Replayed(_) => Post::Replayed,
             Self::Pool => Post::Report,
         }

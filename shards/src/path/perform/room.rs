@@ -14,7 +14,7 @@ use ringway_workflows::{Crowd, Room, Workflow, names_step};
 use super::{DRAINING, Performer};
 use crate::limits::{LARGE_QUEUE_DIVISOR, SHED_PUTS_PERCENT};
 use crate::queue::journal::SHORT_BYTES;
-use crate::queue::{Store, is_progress};
+use crate::queue::{Post, Store, is_progress};
 use crate::shedding::Budget;
 use crate::storage::archive::Shortage;
 
@@ -40,6 +40,8 @@ const PROMISED_NS: u64 = 1_000_000_000;
 const PARENTS_BYTES_MIN: u64 = 256 << 10;
 /// Steps that follow fewer messages get the last room of the disk.
 const FEW_STEPS: u64 = 8;
+/// A caller that can read fewer messages cannot make room, however large its queue is.
+const FEW_ANSWERS: u64 = 16;
 /// How long puts are checked after a workflow has refused starts. It looks again much sooner.
 const STARTS_CHECKED_NS: u64 = 5_000_000_000;
 /// How long a workflow has its turn among those that share their room.
@@ -240,14 +242,19 @@ impl Performer {
     }
 
     /// Claims room for the result or the error of a job.
-    pub(super) fn admit_answer(&self, put: &Put<'_>) -> Result<(), Rejection> {
+    pub(super) fn admit_answer(&self, put: &Put<'_>, post: Post) -> Result<(), Rejection> {
         let (store, bytes) = (self.stores.get(put.queue), put.records.as_bytes().len());
         if let Some(workflow) = store.workflow(put.queue) {
             return self.admit_to_workflow(put, workflow);
         }
         let Err(why) = self.may_store_in(put.queue) else { return Ok(()) };
+        // Its queue may be a backlog of calls itself, which shrinks only as these are answered.
+        if post == Post::Replacement {
+            return self.admit_result(put.queue, bytes, || true);
+        }
         // The end of its job frees a request. A caller with many answers can read these instead.
-        let has_few = store.needed_bytes(put.queue)? < self.budget_bytes / LARGE_QUEUE_DIVISOR;
+        let has_few = store.needed_bytes(put.queue)? < self.budget_bytes / LARGE_QUEUE_DIVISOR
+            || store.readable_messages(put.queue)? < FEW_ANSWERS;
         if why.code == Code::Overloaded && (!has_few || is_progress(put.records)) {
             return Err(why);
         }

@@ -12,6 +12,9 @@ const STEPS_PER_REPLAY: u32 = 150;
 const JUMPS: [(u32, usize); 2] = [(100, 30_000_000), (1_500, 1_500_000_000)];
 /// A request whose refusal is judged takes the place of so many steps.
 const STEPS_PER_JUDGED_REQUEST: u64 = 20;
+/// The load ends early at such a backlog. The checks after each turn visit all of its segments, so
+/// that the drain of a larger one can take the time of a thousand seeds.
+const MESSAGES_MAX: u64 = 1_500;
 
 /// The logs that may stay in a directory without queues, since they are not worth a checkpoint.
 const SLACK_BYTES: u64 = 1 << 20;
@@ -29,6 +32,9 @@ impl Scheduler {
         (self.workers, self.vandals, self.glutton) = Default::default();
         self.set_wall(0);
         for step in 0..steps {
+            if self.shards.messages() > MESSAGES_MAX {
+                break;
+            }
             self.pass_time();
             if let Some((_, most_ns)) = JUMPS.into_iter().find(|it| self.chance.once_in(it.0)) {
                 self.network.borrow_mut().advance(self.chance.between(1, most_ns as u64));

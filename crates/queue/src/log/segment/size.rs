@@ -3,6 +3,8 @@
 //! A checkpoint describes messages in rows, whose size only the records tell. They are read once,
 //! if they are still there at the next count, and again whenever a fifth of them has gone.
 
+use std::ops::RangeInclusive;
+
 use ringway_protocol::QueueId;
 
 use super::outline::{PLAIN, visit_records_with};
@@ -76,13 +78,13 @@ impl Segment {
         self.rows.is_joined
     }
 
-    /// Adds its share in a checkpoint. The store that writes it has other segments, which may be
-    /// as small as `small_bytes` after each gap. `continues` is true if a run leads to this one.
+    /// Adds its share in a checkpoint. The store that writes it has other segments, whose bytes
+    /// are within `sizes`. `continues` is true if a run leads to this one.
     pub fn add_rows(
         &mut self,
         share: &mut Share,
         (is_plain, continues): (bool, bool),
-        small_bytes: u32,
+        sizes: RangeInclusive<u32>,
         reader: &mut RowReader,
     ) {
         let of_use = self.live + self.kept;
@@ -101,8 +103,8 @@ impl Segment {
             0
         };
         let [runs, live, kept] = self.done.runs(self.messages);
-        let (borders, border_bytes) = self.borders(runs, small_bytes);
-        self.rows.is_joined = continues && !self.stands_for_border(small_bytes);
+        let (borders, border_bytes) = self.borders(runs, sizes.clone());
+        self.rows.is_joined = continues && !self.stands_for_border(*sizes.start());
         let joined = u32::from(self.rows.is_joined);
         let (starts, borders) = (runs - joined, borders - joined);
         // The rows have the stubs of the runs that existed when they were read.
@@ -126,10 +128,14 @@ impl Segment {
     }
 
     /// Returns how many borders of other segments can cut so many runs, and the bytes of each.
-    pub fn borders(&self, runs: u32, small_bytes: u32) -> (u32, u32) {
+    pub fn borders(&self, runs: u32, sizes: RangeInclusive<u32>) -> (u32, u32) {
         let bytes = RUN_BYTES + CUT_BYTES + self.rows.shared_stub_bytes;
         let joints = (self.live + self.kept).saturating_sub(runs);
-        (1 + runs.min(joints).min(self.bytes_of_use() / small_bytes), bytes)
+        // They may begin small after each gap. This one can also be larger than all of them, because
+        // of a long record or an earlier limit. Any two of their neighbours hold more than one size.
+        let (used, largest) = (self.bytes_of_use(), *sizes.end());
+        let within = if used > largest { 2 * used / largest } else { 0 };
+        (1 + (runs + within).min(joints).min(used / sizes.start() + within), bytes)
     }
 
     /// Adds the rows of the new messages, as `write_outlined` will write them.

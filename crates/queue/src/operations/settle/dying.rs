@@ -16,7 +16,6 @@ use ringway_workflows::{SUFFIX, names_step};
 use super::returning::REFUSED_MS;
 use crate::clock::{Now, deadline_ns};
 use crate::log::dead_letter::{DeadLetter, LastError, Reason};
-use crate::log::logs::priority_of;
 use crate::log::notices::{Condemned, Notice};
 use crate::log::piece::Piece;
 use crate::state::caller::Caller;
@@ -169,8 +168,7 @@ impl Store {
             let letter = DeadLetter { reason, queue, group, message, put_ms, died_ms, now };
             letter.write(record, error, &mut dead_letters);
         }
-        let log = queue.logs.at(priority_of(message.sequence));
-        let is_last = log.kept.is_none() && log.needing(segment, message.sequence) == 1;
+        let is_last = queue.is_freed_by_one_end(&self.segments, message);
         let leeway = if is_last { Leeway::Unlimited } else { Leeway::Twice };
         let outcome = self.put_dead_letters(slot, &dead_letters, groups.len() as u32, leeway, now);
         let bytes = dead_letters.len();

@@ -50,6 +50,21 @@ fn a_lease_of_messages_that_returned_one_by_one_fits_its_account() {
 }
 
 #[test]
+fn a_backlog_above_a_lowered_limit_fits_its_account() {
+    let mut shop = Shop::new("");
+    (0..10).for_each(|_| _ = shop.put(&"x".repeat(1_000), &[], 900).unwrap());
+    shop.stage.store.count_all();
+    let options =
+        QueueOptions { bytes_max: 1 << 20, ..*shop.stage.store.options(shop.queue).unwrap() };
+    shop.stage.store.alter(shop.queue, options, shop.stage.now).unwrap();
+    // A checkpoint has the limit before the messages, so the next one is made of small segments.
+    let (first, mut second) = (follower(&mut shop), Stage::durable().store);
+    second.keep_outlines();
+    first.write_state(&mut |part| second.apply(part).map_err(std::io::Error::other)).unwrap();
+    shop.stage.store.check_checkpoint(written_bytes(&second));
+}
+
+#[test]
 fn the_accounts_fit_the_allocator_and_the_checkpoint() {
     for shape in SHAPES {
         println!("{shape}");
