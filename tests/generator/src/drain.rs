@@ -11,9 +11,11 @@ use ringway_checker::clients::peer::{Arrival, Asked, Peer, Standing};
 use ringway_protocol::reply::QUEUE_COLUMNS;
 use ringway_protocol::request::{
     Browse, ChangeGroup, DEAD_LETTER, Failed, Finish, GroupFlags, GroupOperation, MessageState,
-    Outcome, Put, Range, Take, encode_remove,
+    Outcome, Put, Range, Take, encode_remove, encode_settle,
 };
-use ringway_protocol::{Code, GroupId, QueueId, Records, Reply, Request, record};
+use ringway_protocol::{
+    Code, GroupId, Kind, LeaseId, QueueId, Record, Records, Reply, Request, record,
+};
 use serde_json::{Value, json};
 
 use crate::draw::{INNER, describe_reply, shorten};
@@ -65,8 +67,7 @@ pub trait Stage {
 pub fn drain(generator: &mut Generator, stage: &mut dyn Stage) -> Checked {
     (generator.is_active, generator.is_leaving) = (false, true);
     let (chance, refusal) = (generator.chance.fork(), String::new());
-    let mut drain =
-        Drain { stage, generator, peer: None, chance, results: 0, is_stalled: false, refusal };
+    let mut drain = Drain { stage, generator, peer: None, chance, results: 0, refusal };
     drain.until_done("workers cannot finish", Drain::work)?;
     drain.until_done("queues cannot be deleted", Drain::delete_all)?;
     drain.until_done("the room does not return", Drain::put_again)?;
@@ -82,10 +83,17 @@ struct Drain<'a> {
     chance: Chance,
     /// How many jobs it has finished with a result.
     results: u64,
-    /// Whether the last pass has finished nothing.
-    is_stalled: bool,
     /// The last refusal, which often explains a failure.
     refusal: String,
+}
+
+/// A group of a queue.
+#[derive(Clone, Copy)]
+struct Consumer {
+    queue: QueueId,
+    group: GroupId,
+    /// Whether a pass visits it after all other groups of its queue.
+    is_last: bool,
 }
 
 /// The result of one pass over all queues.
@@ -111,7 +119,7 @@ impl Drain<'_> {
                 return Err(format!("{failure}: {:?}; last refusal: {}", now.left, self.refusal));
             }
             self.stage.rest(((now_ns - since_ns) / 4).clamp(1_000, REST_NS_MAX));
-            (self.is_stalled, before) = (now.finished == 0, now);
+            before = now;
         }
     }
 
@@ -124,8 +132,10 @@ impl Drain<'_> {
                 name.ends_with(".flow") && self.tend_workflow((&name, queue), &mut pass)?;
             // A workflow consumes its default group itself.
             for (_, group) in groups.iter().filter(|it| !has_workflow || !it.0) {
-                let finished = self.finish_some(queue, *group)?;
-                busy.extend((finished > 0).then_some((queue, *group)));
+                let is_last = groups.last().is_some_and(|last| last.1 == *group);
+                let consumer = Consumer { queue, group: *group, is_last };
+                let finished = self.finish_some(consumer)?;
+                busy.extend((finished > 0).then_some(consumer));
                 pass.finished += finished;
             }
             let stat = self.ask(Request::Stat { queue: Some(queue) })?;
@@ -137,8 +147,8 @@ impl Drain<'_> {
         }
         // A workflow that is short of room sends only a few steps at a time.
         let rounds = if self.generator.plan.scale == Scale::Large { QUICK_ROUNDS } else { 0 };
-        for (queue, group) in busy.repeat(rounds) {
-            self.finish_some(queue, group)?;
+        for consumer in busy.repeat(rounds) {
+            self.finish_some(consumer)?;
         }
         Ok(pass)
     }
@@ -248,7 +258,7 @@ impl Drain<'_> {
     }
 
     /// Takes and finishes the messages that are ready now. Returns their number.
-    fn finish_some(&mut self, queue: QueueId, group: GroupId) -> Checked<u64> {
+    fn finish_some(&mut self, Consumer { queue, group, is_last }: Consumer) -> Checked<u64> {
         let (bytes_max, wait_ms, lease_ms, acknowledged) = (0, 0, 10_000, false);
         let mut take =
             Take { queue, messages_max: 100, bytes_max, wait_ms, lease_ms, group, acknowledged };
@@ -257,12 +267,12 @@ impl Drain<'_> {
             && let Reply::Delivery(delivery) = self.ask(Request::Take(take))?.reply()
             && let Some(records) = delivery.records
         {
-            let records = Vec::from_iter(records.iter());
+            let (records, lease) = (Vec::from_iter(records.iter()), delivery.lease);
             // Real producers can put millions of such messages.
             if self.generator.plan.scale == Scale::Large
                 && records.iter().all(|it| it.header(record::REPLY_TO).is_none())
             {
-                let (lease, range) = (delivery.lease, Range { first: 0, count: delivery.count() });
+                let range = Range { first: 0, count: delivery.count() };
                 let all = Finish { queue, lease, range, outcome: Outcome::Done(b"") };
                 if !matches!(self.ask(Request::Finish(all))?.reply(), Reply::Refused { .. }) {
                     (finished, take.messages_max) = (finished + u64::from(range.count), 1_000);
@@ -270,34 +280,73 @@ impl Drain<'_> {
                 }
             }
             take.messages_max = 100;
-            let (is_long, is_stalled) = (self.results < LONG_RESULTS, self.is_stalled);
-            let result = "7".repeat(if is_long { self.generator.plan.result_bytes_max } else { 8 });
-            let replies = self.exchange(records.len(), &mut |index, ids, out| {
-                let is_awaited = records[index].header(record::REPLY_TO).is_some();
-                let is_step = records[index].header("ringway-run").is_some();
-                let outcome = Outcome::Done(match needs_list(&records[index]) {
-                    true => b"[1,2,3]",
-                    // The callers of a run may never read their answers: these wait behind calls.
-                    false if is_awaited && is_stalled && !is_step => b"short",
-                    false if is_awaited => result.as_bytes(),
-                    false => b"",
-                });
-                let (lease, range) = (delivery.lease, Range { first: index as u32, count: 1 });
-                Request::Finish(Finish { queue, lease, range, outcome }).encode(ids.0, ids.1, out);
-            })?;
-            for (first, reply) in replies.iter().enumerate() {
-                let Reply::Refused { code, .. } = reply.reply() else {
-                    finished += 1;
-                    self.results += u64::from(records[first].header(record::REPLY_TO).is_some());
-                    continue;
-                };
-                is_refused |= PASSING.contains(&code);
-                let outcome = if PASSING.contains(&code) { Outcome::NotBegun } else { GIVEN_UP };
-                let (lease, range) = (delivery.lease, Range { first: first as u32, count: 1 });
-                self.ask(Request::Finish(Finish { queue, lease, range, outcome }))?;
-            }
+            let refused = self.finish_each((queue, lease), &records, is_last)?;
+            finished += (records.len() - refused.len()) as u64;
+            is_refused = refused.iter().any(|it| PASSING.contains(&it.1));
+            let outcome = |code| if PASSING.contains(&code) { Outcome::NotBegun } else { GIVEN_UP };
+            let ends = refused.into_iter().map(|(index, code)| (index, Some(outcome(code))));
+            self.end_each((queue, lease), ends)?;
         }
         Ok(finished)
+    }
+
+    /// Gives each message its result. Returns the indices of the refused ones, with their codes.
+    fn finish_each(
+        &mut self,
+        lease: (QueueId, LeaseId),
+        records: &[Record<'_>],
+        is_last_group: bool,
+    ) -> Checked<Vec<(usize, Code)>> {
+        let is_long = self.results < LONG_RESULTS;
+        let result = "7".repeat(if is_long { self.generator.plan.result_bytes_max } else { 8 });
+        let is_awaited = |index: usize| records[index].header(record::REPLY_TO).is_some();
+        let result_of = |index: usize| match needs_list(&records[index]) {
+            true => b"[1,2,3]",
+            false if is_awaited(index) => result.as_bytes(),
+            false => b"",
+        };
+        let all = 0..records.len();
+        let ends = all.clone().map(|index| (index, Some(Outcome::Done(result_of(index)))));
+        let mut refused = self.end_each(lease, ends)?;
+        self.results +=
+            all.filter(|it| is_awaited(*it)).count().saturating_sub(refused.len()) as u64;
+        // Answers may wait behind calls. Room is only promised to one that is no larger than its
+        // call, from the last group that needs the call. The other groups can acknowledge it.
+        let unanswered = (!is_last_group).then_some(None);
+        for outcome in [Some(Outcome::Done(b""))].into_iter().chain(unanswered) {
+            let calls = refused.extract_if(.., |(index, code)| {
+                PASSING.contains(code)
+                    && is_awaited(*index)
+                    && records[*index].header(record::RUN).is_none()
+            });
+            let ends = Vec::from_iter(calls.map(|(index, _)| (index, outcome)));
+            refused.extend(self.end_each(lease, ends.into_iter())?);
+        }
+        Ok(refused)
+    }
+
+    /// Finishes messages of a lease, or acknowledges those without an outcome. Returns the refusals.
+    fn end_each<'a>(
+        &mut self,
+        (queue, lease): (QueueId, LeaseId),
+        ends: impl Iterator<Item = (usize, Option<Outcome<'a>>)>,
+    ) -> Checked<Vec<(usize, Code)>> {
+        let ends = Vec::from_iter(ends);
+        let replies = self.exchange(ends.len(), &mut |at, ids, out| {
+            let range = Range { first: ends[at].0 as u32, count: 1 };
+            match ends[at].1 {
+                Some(outcome) => {
+                    Request::Finish(Finish { queue, lease, range, outcome })
+                        .encode(ids.0, ids.1, out);
+                }
+                None => encode_settle(Kind::Ack, (queue, lease), &[range], ids, out),
+            }
+        })?;
+        let refusals = ends.iter().zip(&replies).filter_map(|(end, reply)| match reply.reply() {
+            Reply::Refused { code, .. } => Some((end.0, code)),
+            _ => None,
+        });
+        Ok(refusals.collect())
     }
 
     fn delete_all(&mut self) -> Checked<Pass> {

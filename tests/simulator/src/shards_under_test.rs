@@ -44,6 +44,9 @@ pub type Weigh = fn(&mut dyn FnMut()) -> u64;
 /// Set by a program whose allocator counts.
 pub static WEIGH: OnceLock<Weigh> = OnceLock::new();
 
+/// After each so many steps, one more step lies between two checks that are thinned.
+const STEPS_PER_THINNING: u64 = 300;
+
 /// Every shard of a plane, connected by the real rings.
 pub struct ShardsUnderTest {
     shards: Vec<Shard<SimWorld>>,
@@ -56,6 +59,9 @@ pub struct ShardsUnderTest {
     gone: Vec<Event>,
     /// Whether invariants are checked after each step that has done something.
     pub is_checked: bool,
+    /// If checks become rarer with time, the number of such steps since then. A check visits all
+    /// segments and extents, and would take nearly all the time of a long drain.
+    pub thinned_steps: Option<u64>,
 }
 
 /// The stores of a Raft group. Only the number of their restore is here while they serve.
@@ -81,8 +87,16 @@ impl ShardsUnderTest {
     pub fn new(network: &Rc<RefCell<Network>>, partitions: Partitions, storage: Storage) -> Self {
         let (shards, network) = (Vec::new(), network.clone());
         let (kept, gone) = Default::default();
-        let mut under_test =
-            Self { shards, network, partitions, storage, kept, gone, is_checked: false };
+        let mut under_test = Self {
+            shards,
+            network,
+            partitions,
+            storage,
+            kept,
+            gone,
+            is_checked: false,
+            thinned_steps: None,
+        };
         under_test.start();
         under_test
     }
@@ -336,7 +350,12 @@ impl ShardsUnderTest {
             let journal = shard.stores().journal();
             journal.commit(journal.appended());
         }
-        if turn == Turn::Worked && self.is_checked {
+        let is_due = |steps: &mut u64| {
+            *steps += 1;
+            steps.is_multiple_of(1 + *steps / STEPS_PER_THINNING)
+        };
+        if turn == Turn::Worked && self.is_checked && self.thinned_steps.as_mut().is_none_or(is_due)
+        {
             shard.check_invariants();
             if let Storage::Data(data) = &self.storage {
                 shard.check_cold_payloads();

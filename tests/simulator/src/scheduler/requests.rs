@@ -76,6 +76,7 @@ impl Scheduler {
 
     /// Lets workers finish all work in the calm world, after which the room has to return.
     pub(crate) fn drain(&mut self, generator: &mut Generator) -> Result<(), String> {
+        self.shards.thinned_steps = Some(0);
         drain(generator, &mut Calm { scheduler: self, quiet: 0 })?;
         let [done, refused] = generator.totals();
         self.network.borrow_mut().count_many("generated requests carried out", done);

@@ -394,11 +394,12 @@ impl Jobs {
                 self.unrecorded.0.push(outcome);
                 self.unrecorded.1.extend_from_slice(&self.slots[slot].2);
             }
-        } else if self.notes.contains(outcome.id) {
-            self.mark(outcome.id, noted::FORGOTTEN, changes);
         } else {
             self.remove(slot);
-            self.review_id(id);
+            match self.notes.contains(id) {
+                true => self.mark(id, noted::FORGOTTEN, changes),
+                false => self.review_id(id),
+            }
         }
     }
 
@@ -713,14 +714,11 @@ impl Jobs {
                 (removed == count as usize).then_some(())?;
             }
             Change::JobNoted { id, what, attempt, at_ms, bytes, .. } => {
-                // An unfinished job of a standby ends with its message.
-                let slot = self
-                    .find(id)
-                    .filter(|it| !self.are_followed() || self[*it].state.is_finished());
+                // An unfinished job ends only with its message.
+                let slot = self.find(id).filter(|it| self[*it].state.is_finished());
                 match what {
                     noted::ERROR..=noted::DROPPED_RESULT => {
-                        let is_finished = slot.is_some_and(|slot| self[slot].state.is_finished());
-                        self.notes.add(id, (what, attempt, at_ms, bytes), is_finished);
+                        self.notes.add(id, (what, attempt, at_ms, bytes), slot.is_some());
                     }
                     noted::CANCELLED => {
                         self.notes.cancelled.insert(id);

@@ -121,6 +121,21 @@ fn jobs_continue_in_the_next_group() {
 }
 
 #[test]
+fn the_next_group_keeps_its_job_when_the_id_of_a_dead_one_is_used_again() {
+    let mut shop = Shop::new(TRACK);
+    let (queue, now) = (shop.queue, shop.stage.now);
+    shop.stage.store.create_group(queue, "b", Start::Earliest, GroupFlags::default(), now).unwrap();
+    shop.put("first", &[id("a"), Attribute::Priority(1)], 1).unwrap();
+    let (lease, _) = shop.take(1);
+    shop.nack(lease, DEAD_LETTER);
+    shop.stage.store.delete_group(queue, "default").unwrap();
+    assert_eq!(shop.put("second", &[id("a")], 1), Ok(1));
+    let before = shop.job("a").expect("both messages have this id");
+    shop.restart(false);
+    assert_eq!(shop.job("a").map(|it| it.sequence), Some(before.sequence));
+}
+
+#[test]
 fn outcomes_and_errors_are_limited() {
     let mut shop = Shop::new(TRACK);
     shop.put("a", &[], 100).unwrap();
