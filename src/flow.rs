@@ -175,7 +175,11 @@ pub fn no_workflow(name: &str) -> impl Fn(ringway_client::Error) -> Failure {
 /// Returns the names of all workflows.
 fn workflows(session: &Session) -> Result<Vec<String>, Failure> {
     let queues = session.client.list("").map_err(failure)?;
-    let names = queues.iter().filter_map(|queue| queue.name.strip_suffix(WORKFLOW_SUFFIX));
+    let names = queues.iter().filter_map(|queue| {
+        // A client removes the suffix once, so a name that has it twice must stay whole.
+        let name = queue.name.strip_suffix(WORKFLOW_SUFFIX)?;
+        Some(if name.ends_with(WORKFLOW_SUFFIX) { &*queue.name } else { name })
+    });
     let mut names: Vec<String> = names.map(Into::into).collect();
     names.sort();
     Ok(names)
@@ -289,6 +293,7 @@ fn instances(
             let page = match state.map(str::to_lowercase) {
                 None => workflow.instances(&wanted).map_err(no_workflow(name))?,
                 Some(state) => {
+                    let name = name.strip_suffix(WORKFLOW_SUFFIX).unwrap_or(name);
                     let queue = session.open(&format!("{name}{WORKFLOW_SUFFIX}"))?;
                     finish(instances_in(&Remote(&session.client), queue, &state, wanted.clone()))?
                 }

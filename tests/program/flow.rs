@@ -98,6 +98,19 @@ fn the_compensation_of_the_manual_ends_its_instance_as_cancelled() {
 }
 
 #[test]
+fn a_queue_with_the_suffix_twice_hides_no_workflow() {
+    let server = Server::start(&["--shards", "2"]);
+    server.queue(&["declare", "x.flow.flow"]).well();
+    let workflow = server.client().workflow("wait");
+    workflow.define("[ok]\nsignal = true\n").expect("defined");
+    workflow.start("7", b"").expect("started");
+    for arguments in [&["ls"][..], &["ls", "wait.flow", "--state", "running"], &["show", "7"]] {
+        let (done, printed, said) = flow(&server, arguments);
+        assert!(done && printed.contains("wait"), "{arguments:?}: {printed}{said}");
+    }
+}
+
+#[test]
 fn mistakes_are_explained() {
     let server = Server::start(&["--shards", "2"]);
     let folder = defined(&server);

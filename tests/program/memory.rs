@@ -1,8 +1,10 @@
 //! A server that is short of memory: it refuses in steps, serves takes, and is never killed.
 
 mod calls;
+mod failures;
 mod indexes;
 mod replies;
+mod signals;
 
 use std::fs;
 use std::path::{Path, PathBuf};

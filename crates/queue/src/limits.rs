@@ -59,6 +59,15 @@ pub const RETRY_RESERVE_MIN: usize = 64;
 pub const GROUPS_PERCENT: u64 = 85;
 /// Usage in percent of the memory budget at which all puts are refused.
 pub const SHED_PUTS_PERCENT: u64 = 90;
+/// Usage in percent of the memory budget from which dead letters wait.
+pub const LETTERS_PERCENT: u64 = 92;
+/// Usage in percent from which the jobs of failure handlers wait. It is higher, since workers free
+/// the memory of these jobs again.
+pub const HANDLERS_PERCENT: u64 = 94;
+/// Beyond that, such jobs still go to a queue with fewer ready messages than these.
+pub const STARVING_MESSAGES: u64 = 256;
+/// Likewise, dead letters still go to a queue with fewer bytes than these.
+pub const STARVING_BYTES: u64 = 256 << 10;
 /// Usage in percent of the memory budget at which the indexes of keys and tenants stop growing.
 pub const INDEXES_PERCENT: u64 = 95;
 /// Messages of each priority that a group may index even then, so that its consumers continue.

@@ -82,8 +82,8 @@ pub use size::{Size, tree_bytes};
 pub use task::{Stored, Trouble};
 #[cfg(feature = "engine")]
 pub use workflow::{
-    Change, Crowd, Inquiry, Question, Refused, Room, SHED_BYTES_MIN, Send, Ticket, Workflow,
-    part_hash,
+    Admission, Change, Crowd, Inquiry, Question, Refused, Room, SHED_BYTES_MIN, Send, Ticket,
+    Workflow, part_hash,
 };
 
 /// The ending of the names of queues that belong to workflows.

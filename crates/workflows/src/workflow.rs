@@ -579,7 +579,7 @@ impl Workflow {
 }
 
 pub use inspecting::{Inquiry, Question};
-pub use rationing::{Crowd, Room};
+pub use rationing::{Admission, Crowd, Room};
 pub use sending::{Send, Ticket};
 pub use shedding::{SHED_BYTES_MIN, part_hash};
 

@@ -10,8 +10,8 @@ use ringway_protocol::{
 };
 use ringway_workflows::words::{Ask, Start, Wait};
 use ringway_workflows::{
-    Change as Part, Inquiry, LongPayload, Now as Clocks, Origin as InstanceOrigin, Question,
-    Refused, Room, SUFFIX, Send, Shed, Stored, Ticket, Trouble, Workflow,
+    Admission, Change as Part, Inquiry, LongPayload, Now as Clocks, Origin as InstanceOrigin,
+    Question, Refused, Room, SUFFIX, Send, Shed, Stored, Ticket, Trouble, Workflow,
 };
 
 use super::steps::StepQuestion;
@@ -296,6 +296,12 @@ impl Store {
     pub fn workflow(&self, queue: QueueId) -> Option<&Workflow> {
         let entry = self.workflows.all.get(&(queue.slot() as u32));
         entry.filter(|_| self.has_workflow(queue)).map(|it| &it.workflow)
+    }
+
+    /// See [`Workflow::admit_given`].
+    pub fn admit_given(&mut self, queue: QueueId, id: &str, bytes: usize) -> Admission {
+        let entry = self.workflows.all.get_mut(&(queue.slot() as u32));
+        entry.map_or(Admission::Usual, |it| it.workflow.admit_given(id, bytes))
     }
 
     /// Tells a workflow how much room the server has.

@@ -136,7 +136,13 @@ impl Spender {
     /// Returns true if not even promised memory is left.
     #[inline]
     pub fn is_used_up(&self) -> bool {
-        let limit = |headroom: &Headroom| headroom.bytes() / 100 * INDEXES_PERCENT;
+        self.is_beyond(INDEXES_PERCENT)
+    }
+
+    /// Returns true if more than a share of the budget is used.
+    #[inline]
+    pub fn is_beyond(&self, percent: u64) -> bool {
+        let limit = |headroom: &Headroom| headroom.bytes() / 100 * percent;
         self.headroom.as_ref().is_some_and(|it| it.used.load(Relaxed) > limit(it))
     }
 }

@@ -1,4 +1,5 @@
-//! Refuses the requests for whose [indexes](crate::state::indexes) there is no memory.
+//! Refuses the requests for whose [indexes](crate::state::indexes) there is no memory, and holds
+//! back what failed messages would add: their dead letters, and the jobs of their handlers.
 
 use ringway_jobs::definition::Features;
 use ringway_protocol::request::{Put, Start};
@@ -7,7 +8,8 @@ use ringway_protocol::{Code, QueueId, Rejection};
 use super::groups::position;
 use crate::clock::Now;
 use crate::limits::{
-    CLAIMING_GROUPS_MIN, GROUPS_PERCENT, INDEXES_PERCENT, LARGE_CLAIM_BYTES, SHED_PUTS_PERCENT,
+    CLAIMING_GROUPS_MIN, GROUPS_PERCENT, HANDLERS_PERCENT, INDEXES_PERCENT, LARGE_CLAIM_BYTES,
+    LETTERS_PERCENT, SHED_PUTS_PERCENT, STARVING_BYTES, STARVING_MESSAGES,
 };
 use crate::log::headroom::Claim;
 use crate::log::logs::{LOGS, priority_of};
@@ -88,6 +90,30 @@ impl Store {
     #[cold]
     pub(crate) fn end_put_claim(&mut self, id: QueueId, claim: PutClaim) {
         self.report_indexes(id.slot() as u32, claim.key_bytes);
+    }
+
+    /// Returns true if the dead letters of the queue in a slot have to wait for memory.
+    /// `replaces` tells whether there is only one, and its message leaves for it.
+    pub(crate) fn lacks_memory_for_letters(&self, slot: u32, replaces: bool) -> bool {
+        let is_beyond = |percent| self.segments.spender.is_beyond(percent);
+        if !is_beyond(LETTERS_PERCENT) {
+            return false;
+        }
+        // The messages that wait may be all that fills the memory, so some have to get through.
+        let dead = self.catalog.at(slot).dead_letters.and_then(|id| self.catalog.get(id).ok());
+        match dead.map_or(0, |it| it.logs.live_bytes()) {
+            0 if replaces => false,
+            bytes => bytes >= STARVING_BYTES || is_beyond(100),
+        }
+    }
+
+    /// Returns true if the jobs for the failure handlers of the queue in a slot have to wait for
+    /// memory.
+    pub(crate) fn lacks_memory_for_handlers(&self, slot: u32) -> bool {
+        let is_beyond = |percent| self.segments.spender.is_beyond(percent);
+        let waiting = || self.catalog.at(slot).ready() + self.failures.len() as u64;
+        is_beyond(HANDLERS_PERCENT)
+            && waiting() >= if is_beyond(100) { 1 } else { STARVING_MESSAGES }
     }
 
     /// Claims the memory for a change of features.

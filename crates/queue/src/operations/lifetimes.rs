@@ -9,7 +9,7 @@
 
 use ringway_protocol::Rejection;
 
-use super::settle::returning::{LOADED_MS, NO_ROOM_MS};
+use super::settle::returning::{LOADED_MS, NO_ROOM_MS, REFUSED_MS};
 use crate::clock::{Now, deadline_ns};
 use crate::limits::FREED_PIECES_MAX;
 use crate::log::dead_letter::Reason;
@@ -74,6 +74,9 @@ impl Store {
         }
         if needs_record && !self.segments.is_ready(&piece) {
             return self.schedule.insert_expiry(deadline_ns(now.ns, LOADED_MS), place);
+        }
+        if needs_record && self.lacks_room_for_failure(slot, &piece) {
+            return self.schedule.insert_expiry(deadline_ns(now.ns, REFUSED_MS), place);
         }
         let log = self.catalog.at(slot).logs.at(priority_of(sequence));
         let needing = log.needing(&self.segments[piece.segment], sequence);

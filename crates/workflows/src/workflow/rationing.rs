@@ -9,6 +9,8 @@
 //! - One instance, the *leader*, may use all room, and so may its children. So it ends even if it
 //!   needs more than its share.
 //!
+//! A signal cannot be held back, so it is refused where a step would be.
+//!
 //! Several workflows together can fill the room as one would. So the size of a workflow includes
 //! the others up to its own size, they take turns with the steps that fit, and only one of them on
 //! each shard has a leader.
@@ -28,7 +30,7 @@ use crate::SUFFIX;
 use crate::advance::{Now, Turn};
 use crate::arrived::Arrived;
 use crate::definition::Step;
-use crate::instance::{Instance, Status};
+use crate::instance::{Instance, Stage, Status, StepState};
 use crate::size::tree_bytes;
 use crate::task::{Progress, Task, Trouble, Withdrawal};
 
@@ -40,6 +42,8 @@ const RECALLED_MAX: usize = 128;
 /// Milliseconds between two looks at the room, and after a search that has found nothing to recall.
 const LOOK_MS: u64 = 50;
 const REST_MS: u64 = 1_000;
+/// A signal of up to so many bytes needs no more room than the step that waits for it.
+const TINY_SIGNAL_BYTES: usize = 64;
 /// The unit in which the sizes of large instances are counted.
 const LARGE_BYTES: u64 = 1 << 20;
 
@@ -84,6 +88,17 @@ impl Room {
     fn kept_by_children(self) -> u64 {
         (self.bytes / 16).max(self.kept_by_parents / 2)
     }
+}
+
+/// The room that a signal, or a result that an operator gives a step, may use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Admission {
+    /// None: instances that are nearer to their end need it.
+    Refused,
+    /// That of any result.
+    Usual,
+    /// The last room of the server.
+    Urgent,
 }
 
 /// Instances of one rank share their room.
@@ -234,10 +249,15 @@ impl Rationing {
     }
 
     /// Returns the same for this workflow and its rivals together.
-    fn fitting_steps(&self, Rank { distance, is_child }: Rank) -> u64 {
+    fn fitting_steps(&self, rank: Rank) -> u64 {
+        self.room_for(rank).div_ceil(STEP_BYTES)
+    }
+
+    /// Returns the free bytes that the instances of a rank may fill.
+    fn room_for(&self, Rank { distance, is_child }: Rank) -> u64 {
         let kept = self.steps_bytes * u64::from(distance) / 256;
         let kept = kept + if is_child { self.room.kept_by_children() } else { 0 };
-        self.room.free_bytes.saturating_sub(kept).div_ceil(STEP_BYTES)
+        self.room.free_bytes.saturating_sub(kept)
     }
 
     /// Returns how many steps of a leader the queues may have.
@@ -337,8 +357,32 @@ impl Workflow {
         self.rationing.large.last_key_value().map_or(0, |(units, _)| (units + 1) * LARGE_BYTES)
     }
 
+    /// Decides about a signal or a given result with so many bytes. Its instance may take the lead.
+    pub fn admit_given(&mut self, id: &str, bytes: usize) -> Admission {
+        let found = self.instances.get_key_value(id).zip(self.standing(id));
+        let Some(((id, instance), Standing { rank, .. })) = found else { return Admission::Usual };
+        // Signals can arrive before their steps begin, and then the missing ones count.
+        let steps = &instance.steps[..instance.steps.len() - 1];
+        let has_result = |it: &StepState| it.stage == Stage::Waiting && !it.tasks.is_empty();
+        let left = steps.iter().filter(|it| !it.stage.is_over() && !has_result(it)).count();
+        let own =
+            Rank { distance: (256 * left.saturating_sub(1) / steps.len().max(1)) as u8, ..rank };
+        let id = id.clone();
+        if own.is_last() {
+            return Admission::Urgent;
+        }
+        if !self.rationing.is_on
+            || bytes <= TINY_SIGNAL_BYTES
+            || self.rationing.room_for(own) >= bytes as u64
+        {
+            return Admission::Usual;
+        }
+        self.propose(id.clone(), rank);
+        if self.rationing.leads(&id) { Admission::Urgent } else { Admission::Refused }
+    }
+
     /// Returns true if the results of an instance may use the last room of the server.
-    pub fn is_urgent(&self, id: &str) -> bool {
+    fn is_urgent(&self, id: &str) -> bool {
         let is_last = || self.standing(id).is_some_and(|it| it.rank.is_last());
         let rationing = &self.rationing;
         rationing.leader.is_none() && rationing.may_lead() || rationing.leads(id) || is_last()

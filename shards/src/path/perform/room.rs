@@ -9,7 +9,7 @@ use ringway_protocol::record::REPLY_TO;
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, QueueId, Record, Rejection};
 use ringway_workflows::words::Step;
-use ringway_workflows::{Crowd, Room, Workflow, names_step};
+use ringway_workflows::{Admission, Crowd, Room, Workflow, names_step};
 
 use super::{DRAINING, Performer};
 use crate::limits::{LARGE_QUEUE_DIVISOR, SHED_PUTS_PERCENT};
@@ -292,12 +292,25 @@ impl Performer {
     }
 
     /// Claims room for a signal, or for a result that an operator gives a step.
-    pub(super) fn admit_signal(&self, flow: QueueId, step: &Step) -> Result<(), Rejection> {
+    pub(super) fn admit_signal(&mut self, flow: QueueId, step: &Step) -> Result<(), Rejection> {
         let bytes = step.result.iter().chain(&step.result_base64).map(String::len).sum();
-        let workflow = self.stores.get(flow).workflow(flow);
-        match self.admit_result(flow, bytes, || workflow.is_some_and(|it| it.is_urgent(&step.id))) {
+        self.tell_room(flow);
+        let is_urgent = match self.stores.of(flow).admit_given(flow, &step.id, bytes) {
+            Admission::Refused => {
+                let is_disk = self.room_of(flow).is_some_and(|it| it.1 == NO_DISK_FOR_STARTS);
+                return Err(if is_disk { NO_DISK } else { self.count_shed(NO_MEMORY) });
+            }
+            admission => admission == Admission::Urgent,
+        };
+        match self.admit_result(flow, bytes, || is_urgent) {
             // Its sender is no worker, and may not repeat it.
-            Err(_) if bytes <= SHORT_BYTES && self.check_disk(Shortage::Growth).is_ok() => Ok(()),
+            Err(why)
+                if bytes <= SHORT_BYTES
+                    && (is_urgent || why != NO_MEMORY)
+                    && self.check_disk(Shortage::Growth).is_ok() =>
+            {
+                Ok(())
+            }
             outcome => outcome,
         }
     }

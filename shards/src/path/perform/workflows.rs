@@ -55,6 +55,9 @@ impl Performer {
                     start.owner = self.owner_in(asker.origin.identity.user, queue);
                 }
                 self.may_ask_workflow(asker.origin.identity.user, queue, &ask)?;
+                if let Ask::Signal(step) | Ask::Complete(step) = &ask {
+                    self.admit_signal(queue, step)?;
+                }
                 self.stores.get(queue).check_instance(queue, &ask)?;
                 let store = self.stores.of(queue);
                 if let Ask::Start(start) = &ask {
@@ -101,9 +104,6 @@ impl Performer {
     /// user who defines a workflow must be allowed to put messages into the queues of its steps.
     fn may_ask_workflow(&self, user: UserId, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
         let knows_origins = self.stores.journal().allows(OWNERS_FORMAT);
-        if let Ask::Signal(step) | Ask::Complete(step) = ask {
-            self.admit_signal(queue, step)?;
-        }
         match ask {
             Ask::Start(start)
                 if !knows_origins && (start.tenant.is_some() || start.priority > 0) =>

@@ -62,6 +62,7 @@ impl Store {
             if self.dead_letters_left == 0
                 || self.segments.changes.lacks_room(slot)
                 || !self.segments.is_ready(&piece)
+                || self.lacks_room_for_failure(slot, &piece)
             {
                 return self.postpone_dead_letter(holder, piece, reason, claimed, now);
             }
@@ -152,7 +153,10 @@ impl Store {
         error: Option<&LastError>,
         now: Now,
     ) -> Result<(), Rejection> {
-        if self.is_too_full(slot, groups.len() as u64) {
+        let is_last = self.catalog.at(slot).is_freed_by_one_end(&self.segments, message);
+        if self.is_too_full(slot, groups.len() as u64)
+            || self.lacks_memory_for_letters(slot, is_last)
+        {
             self.count_refused(slot, groups);
             return Err(FULL);
         }
@@ -168,13 +172,13 @@ impl Store {
             let letter = DeadLetter { reason, queue, group, message, put_ms, died_ms, now };
             letter.write(record, error, &mut dead_letters);
         }
-        let is_last = queue.is_freed_by_one_end(&self.segments, message);
         let leeway = if is_last { Leeway::Unlimited } else { Leeway::Twice };
         let outcome = self.put_dead_letters(slot, &dead_letters, groups.len() as u32, leeway, now);
         let bytes = dead_letters.len();
         self.dead_letter = dead_letters;
         let outcome = outcome.map(|first| {
             self.segments.changes.journal.use_room(bytes);
+            self.segments.spender.spend(bytes as u64);
             let queue = self.catalog.at_mut(slot);
             for (group, sequence) in groups.iter().zip(first..) {
                 let letter = Letter { sequence, died_ms };

@@ -38,14 +38,14 @@ impl Store {
         Ok(true)
     }
 
-    /// Returns true if a message cannot die now, because the disk has no room for the job that
-    /// would follow. Its record must be in memory if it may have a handler.
+    /// Returns true if a message cannot die now, because the disk or the memory has no room for the
+    /// job that would follow. Its record must be in memory if it may have a handler.
     pub(crate) fn lacks_room_for_failure(&mut self, slot: u32, one: &Piece) -> bool {
         let queue = self.catalog.at(slot);
         let names_task =
             |record| record::first(record).is_some_and(|it| queue.handler_of(&it.0).is_some());
         queue.may_have_handlers()
-            && self.segments.changes.lacks_last_room(slot)
+            && (self.segments.changes.lacks_last_room(slot) || self.lacks_memory_for_handlers(slot))
             && names_task(self.segments[one.segment].record(one.offset))
     }
 
@@ -114,6 +114,7 @@ impl Store {
         let (attributes, mut job) = (Vec::from_iter(attributes.into_iter().flatten()), Vec::new());
         record::write(&mut job, &attributes, json.as_bytes());
         self.segments.changes.journal.use_room(job.len());
+        self.segments.spender.spend(job.len() as u64);
         self.failures.push((queue.id, job));
     }
 

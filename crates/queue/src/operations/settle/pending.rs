@@ -1,4 +1,4 @@
-//! Keeps dead letters *pending* while the dead-letter queue or the disk has no room for them.
+//! Keeps dead letters *pending* while their queue, the memory or the disk has no room for them.
 //!
 //! Such a message has ended in all other respects: its job is dead, its caller knows, and its key
 //! is free. It stays among the delayed messages of its group, until a time that never comes.

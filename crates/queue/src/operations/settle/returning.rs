@@ -156,7 +156,7 @@ impl Store {
     }
 
     /// Postpones dead letters because this turn has reached its limit, or until their records are
-    /// loaded or the log has room.
+    /// loaded or there is room.
     #[cold]
     pub(crate) fn postpone_dead_letter(
         &mut self,
@@ -167,7 +167,9 @@ impl Store {
         now: Now,
     ) {
         let is_cold = !self.segments[piece.segment].has_record(piece.sequence);
-        let pause_ms = match (self.segments.changes.lacks_room(holder.slot), is_cold) {
+        let lacks_room = self.segments.changes.lacks_room(holder.slot)
+            || !is_cold && self.lacks_memory_for_handlers(holder.slot);
+        let pause_ms = match (lacks_room, is_cold) {
             // Each attempt for an expired message is recorded.
             (true, _) if reason == Reason::Expired => REFUSED_MS,
             (true, _) => NO_ROOM_MS,
