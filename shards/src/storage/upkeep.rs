@@ -176,6 +176,7 @@ impl Archive {
     pub fn copied_bytes_max(&self) -> u64 {
         let whole = self.sizes().log_bytes;
         let room = if self.is_full() { self.own_room().free_bytes / 2 } else { u64::MAX };
-        room.clamp(whole / 4, 2 * whole)
+        // Copies are made together or not at all, so the next attempt must not repeat a failed one.
+        room.clamp(if self.lacked_room_to_copy() { 0 } else { whole / 4 }, 2 * whole)
     }
 }

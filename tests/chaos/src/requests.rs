@@ -127,7 +127,8 @@ impl Run<'_> {
     fn cause_fault(&mut self, chance: &mut Chance) -> Checked<Fault> {
         let all = [Fault::KillServer, Fault::DrainServer, Fault::MoveLeader, Fault::KillAll];
         let fault = chance.pick(&all[..if self.settings.hosts == 1 { 2 } else { 4 }]);
-        self.servers.suffer(fault, chance, || Ok(())).map(|_| fault)
+        let suffered = self.servers.suffer(fault, chance, || Ok(()));
+        suffered.map(|_| fault).map_err(|why| self.with_logs(&format!("after {fault:?}, {why}")))
     }
 
     fn watch_for(&mut self, time: Duration) -> Checked {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use ringway_client::{
     Attribute, Batch, Client, Code, Controls, Error, Failed, GroupFlags, JobState, NewMessage,
-    Outcome, QueueId, QueueOptions, Retry, Start, TakeOptions,
+    Outcome, QueueId, QueueOptions, REPLY_TO, Retry, Start, TakeOptions,
 };
 
 use super::{Data, drain};
@@ -197,6 +197,31 @@ fn errors_and_results_leave_room_for_a_checkpoint() {
         }
         within("the disk has room", PATIENCE, || put(&client, junk));
     }
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_with_short_answers_still_frees_its_sparse_files() {
+    let data = Data::new();
+    let server = Server::start_as(on_volume(&data, "size=64m"), &["--shards=1", "--spin=0s"]);
+    let client = server.client();
+    let [calls, junk, kept, _] = ["calls", "junk", "kept", "answers"]
+        .map(|name| client.declare(name, None).expect("declared"));
+    let mut batch = Batch::default();
+    let call = NewMessage::new("").header(REPLY_TO, "answers");
+    (0..4_000).for_each(|_| _ = batch.add(&call).expect("it fits"));
+    client.put_batch(calls, &batch).expect("stored");
+    // An eighth of each log file stays.
+    let payloads = vec![vec![b'x'; 32 << 10]; 7];
+    while client.put(junk, &payloads).and_then(|_| client.put(kept, &payloads[..1])).is_ok() {}
+    let all = TakeOptions { messages_max: 4_000, lease: 9 * PATIENCE, ..TakeOptions::default() };
+    let taken = client.take(calls, &all).expect("taken");
+    let answer = |range| client.finish(&taken, range, &Outcome::Done(&[7; 4_000]));
+    let refusals = taken.messages().filter_map(|it| answer(it.range()).err());
+    let refusals = Vec::from_iter(refusals.map(|it| it.code()));
+    assert_eq!(refusals.last(), Some(&Some(Code::ResourceExhausted)));
+    client.purge(junk).expect("purged");
+    within("the disk has room", PATIENCE, || put(&client, junk));
 }
 
 /// Starts a server with short jobs, on a disk that they or another program have filled.

@@ -294,7 +294,6 @@ impl Performer {
     /// Claims room for a signal, or for a result that an operator gives a step.
     pub(super) fn admit_signal(&mut self, flow: QueueId, step: &Step) -> Result<(), Rejection> {
         let bytes = step.result.iter().chain(&step.result_base64).map(String::len).sum();
-        self.tell_room(flow);
         let is_urgent = match self.stores.of(flow).admit_given(flow, &step.id, bytes) {
             Admission::Refused => {
                 let is_disk = self.room_of(flow).is_some_and(|it| it.1 == NO_DISK_FOR_STARTS);

@@ -41,7 +41,7 @@ impl Servers {
         let shards = settings.shards;
         if settings.hosts > 1 {
             let mut hosts = Hosts::create(launch, settings.hosts.into(), shards.into(), DISK_MIB)?;
-            hosts.groups = settings.groups;
+            (hosts.groups, hosts.may_be_full) = (settings.groups, settings.requests);
             let relay = settings.groups.map(|_| Relay::start(&hosts, seed)).transpose()?;
             return Ok(Self::Cluster { hosts, relay });
         }

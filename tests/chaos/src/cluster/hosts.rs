@@ -25,6 +25,8 @@ pub struct Hosts {
     pub status: Value,
     /// The Raft groups into which it has to be split.
     pub groups: Option<u8>,
+    /// Whether a host with a full disk counts as well, because the load keeps the disks full.
+    pub may_be_full: bool,
 }
 
 /// Runs a line of the shell, and returns what it prints.
@@ -62,7 +64,13 @@ impl Hosts {
             ip link set lo up; ip link add switch up type bridge
             ip address add 192.0.2.1/24 dev switch",
         )?;
-        let mut hosts = Self { launch, servers: Vec::new(), status: Value::Null, groups: None };
+        let mut hosts = Self {
+            launch,
+            servers: Vec::new(),
+            status: Value::Null,
+            groups: None,
+            may_be_full: false,
+        };
         for host in 0..count {
             let (ip, disk, inside) = (ip(host), disk(host), format!("ip -n host{host}"));
             shell(&format!(
@@ -160,7 +168,8 @@ impl Hosts {
     fn leader_of_all(&self, status: &Value) -> Option<usize> {
         let is_well = |it: &Value| {
             let votes = it["role"] == "leader" || it["role"] == "follower";
-            votes && it["reachable"] == true && it["disk"] == "ok" && it["lag"].as_u64() < Some(50)
+            let has_disk = it["disk"] == "ok" || self.may_be_full && it["disk"] == "full";
+            votes && it["reachable"] == true && has_disk && it["lag"].as_u64() < Some(50)
         };
         let (members, count) = (status["members"].as_array()?, self.servers.len());
         let led = members.iter().map(|member| list(&member["groups"]).len() as u64).sum::<u64>();

@@ -307,6 +307,10 @@ impl Archive {
                 self.set_reserve(RESERVE, own);
                 self.note_loss(state, self.measure());
             }
+            if self.lacked_room_to_copy() {
+                // Answers and the state may have left only the room of the logs.
+                self.release(state, u64::MAX, budget.last_bytes);
+            }
             state.lent_bytes = Some(self.reserved_in(RESERVE));
         }
         let mut outcome = write();
