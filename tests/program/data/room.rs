@@ -209,7 +209,7 @@ fn a_disk_that_fills_up_with_short_answers_still_frees_its_sparse_files() {
         .map(|name| client.declare(name, None).expect("declared"));
     let mut batch = Batch::default();
     let call = NewMessage::new("").header(REPLY_TO, "answers");
-    (0..4_000).for_each(|_| _ = batch.add(&call).expect("it fits"));
+    (0..4_000).for_each(|_| batch.add(&call).expect("it fits"));
     client.put_batch(calls, &batch).expect("stored");
     // An eighth of each log file stays.
     let payloads = vec![vec![b'x'; 32 << 10]; 7];

@@ -4,11 +4,11 @@ use ringway_client::{Batch, NewMessage, Outcome, REPLY_TO, Taken};
 
 use super::*;
 
-const LONGER: [u8; 20_000] = [7; 20_000];
+static LONGER: [u8; 20_000] = [7; 20_000];
 
 fn put(client: &Client, queue: QueueId, message: &NewMessage<'_>, count: usize) -> bool {
     let mut batch = Batch::default();
-    (0..count).for_each(|_| _ = batch.add(message).expect("it fits"));
+    (0..count).for_each(|_| batch.add(message).expect("it fits"));
     let refused = client.put_batch(queue, &batch).err();
     refused.inspect(|error| assert_eq!(error.code(), Some(Code::Overloaded), "{error}")).is_none()
 }

@@ -53,7 +53,7 @@ fn the_jobs_of_failure_handlers_wait_for_memory() {
     let (queue, mut batch) = (client.declare("jobs", None).expect("declared"), Batch::default());
     // The job of the handler has the payload in JSON, with six bytes for each of these.
     let message = NewMessage::new(&[1; 10_000][..]).header("ringway-on-failure", "alarm");
-    (0..BATCH).for_each(|_| _ = batch.add(&message).expect("it fits"));
+    (0..BATCH).for_each(|_| batch.add(&message).expect("it fits"));
     (0..60).for_each(|_| _ = client.put_batch(queue, &batch).expect("stored"));
     let_expire(&client, queue);
     await_all(&client, ["jobs", "jobs.dead"].map(|name| (name, 60 * BATCH as u32)));
