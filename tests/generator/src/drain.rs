@@ -325,7 +325,7 @@ impl Drain<'_> {
         Ok(refused)
     }
 
-    /// Finishes messages of a lease, or acknowledges those without an outcome. Returns the refusals.
+    /// Finishes messages of a lease, or acknowledges those without an outcome. Returns refusals.
     fn end_each<'a>(
         &mut self,
         (queue, lease): (QueueId, LeaseId),

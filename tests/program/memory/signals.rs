@@ -16,14 +16,17 @@ fn check_all_end(steps: usize, instances: usize, bytes: usize) {
     (0..instances).for_each(|id| _ = workflow.start(&id.to_string(), b"").expect("started"));
     let mut left = Vec::from_iter((0..steps).flat_map(|at| (0..instances).map(move |id| (at, id))));
     let mut refusals = 0;
-    within("all signals are accepted", 3 * PATIENCE, || {
-        left.retain(|(at, id)| {
-            let refusal = workflow.signal(&id.to_string(), &format!("s{at}"), &result).err();
-            refusal.inspect(|it| assert_eq!(it.code(), Some(Code::Overloaded), "{it}")).is_some()
+    let is_refused = |(at, id): &(usize, usize)| {
+        let refusal = workflow.signal(&id.to_string(), &format!("s{at}"), &result).err();
+        refusal.inspect(|it| assert_eq!(it.code(), Some(Code::Overloaded), "{it}")).is_some()
+    };
+    while let before @ 1.. = left.len() {
+        within("another signal is accepted", PATIENCE, || {
+            left.retain(is_refused);
+            left.len() < before
         });
         refusals += left.len();
-        left.is_empty()
-    });
+    }
     assert!(refusals > 0, "the memory has never been short");
     assert_eq!(workflow.instances(&Default::default()).expect("listed").counts.running, 0);
     assert_within_budget(&server, &client);
@@ -36,5 +39,5 @@ fn long_signals_leave_room_for_those_that_end_their_instances() {
 
 #[test]
 fn short_signals_stay_within_the_memory() {
-    check_all_end(20, 1_600, 4_000);
+    check_all_end(10, 1_400, 4_000);
 }

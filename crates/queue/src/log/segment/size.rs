@@ -131,8 +131,8 @@ impl Segment {
     pub fn borders(&self, runs: u32, sizes: RangeInclusive<u32>) -> (u32, u32) {
         let bytes = RUN_BYTES + CUT_BYTES + self.rows.shared_stub_bytes;
         let joints = (self.live + self.kept).saturating_sub(runs);
-        // They may begin small after each gap. This one can also be larger than all of them, because
-        // of a long record or an earlier limit. Any two of their neighbours hold more than one size.
+        // They may begin small after each gap. A long record or an earlier limit can also have made
+        // this segment larger than all of them, and they are at least half full on average.
         let (used, largest) = (self.bytes_of_use(), *sizes.end());
         let within = if used > largest { 2 * used / largest } else { 0 };
         (1 + (runs + within).min(joints).min(used / sizes.start() + within), bytes)
