@@ -300,7 +300,12 @@ impl Drain<'_> {
         let is_long = self.results < LONG_RESULTS;
         let result = "7".repeat(if is_long { self.generator.plan.result_bytes_max } else { 8 });
         let is_awaited = |index: usize| records[index].header(record::REPLY_TO).is_some();
+        let first_list = records.iter().position(needs_list);
+        let items =
+            first_list.map(|_| std::mem::replace(&mut self.generator.plan.first_fan_out, 3));
+        let long_list = format!("{:?}", Vec::from_iter(0..items.unwrap_or(0)));
         let result_of = |index: usize| match needs_list(&records[index]) {
+            true if first_list == Some(index) => long_list.as_bytes(),
             true => b"[1,2,3]",
             false if is_awaited(index) => result.as_bytes(),
             false => b"",

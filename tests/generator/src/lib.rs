@@ -58,7 +58,10 @@ impl Generator {
     /// Creates clients that connect to any of so many listeners.
     pub fn new(seed: u64, scale: Scale, listeners: usize) -> Self {
         let mut chance = Chance::new(seed);
-        let plan = Plan::draw(scale, &mut chance);
+        let mut plan = Plan::draw(scale, &mut chance);
+        if scale == Scale::Large {
+            plan.strain(seed);
+        }
         let users = (0..plan.connections).map(|_| None).collect();
         let (known, tally) = Default::default();
         Self {

@@ -1,6 +1,8 @@
 //! What a seed chooses at its start and stays with: some operations, kinds of queues, options and
 //! attributes. A run with all of them would never remain in one state for long.
 
+mod strain;
+
 use ringway_checker::chance::Chance;
 use ringway_jobs::definition::{OPTIONS, QueueOption};
 use ringway_jobs::operations;
@@ -101,6 +103,10 @@ pub struct Plan {
     pub(crate) names: usize,
     /// The longest delay, lease or wait that the drain can wait for.
     pub(crate) short_ms_max: usize,
+    /// The definition of all workflows, unless each is drawn.
+    pub(crate) definition: Option<&'static str>,
+    /// The items of the first list that the drain returns.
+    pub(crate) first_fan_out: usize,
 }
 
 impl Plan {
@@ -140,6 +146,8 @@ impl Plan {
             labels,
             names,
             short_ms_max,
+            definition: None,
+            first_fan_out: 3,
         }
     }
 

@@ -52,6 +52,9 @@ impl Draw<'_> {
     }
 
     fn definition(&mut self) -> String {
+        if let Some(fixed) = self.plan.definition {
+            return fixed.into();
+        }
         let keep = self.rarely(|it| format!("keep = '{}ms'\n", it.short_ms()));
         let finished = self.rarely(|_| "finished = 'c'\n".to_owned());
         let mut text = String::from_iter(keep.into_iter().chain(finished));
