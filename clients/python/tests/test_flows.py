@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from pools import PATIENCE
 from server import ROOT, until
 from test_page import examples
 from test_workers import working
@@ -78,23 +79,24 @@ def test_a_new_definition_while_ten_thousand_instances_run(address: str, name: s
         assert flow.define(f"[charge]\nqueue='{name}'\n{mail}") == 2
         assert flow.start(id="new").was_started
 
-        def work(queue: ringway.Queue, jobs: list[ringway.Message]) -> int:
-            done = 0
-            while jobs:
-                names = [
-                    {"ringway-correlation": job.headers["ringway-correlation"]} for job in jobs
-                ]
-                results = [ringway.NewMessage(b"done", headers=headers) for headers in names]
-                client.open(f"{name}.flow").put_many(results)
-                done += len(jobs)
-                jobs = queue.take(1_000, wait=1, acknowledged=True)
-            return done
+        def finish(jobs: list[ringway.Message]) -> int:
+            names = [{"ringway-correlation": job.headers["ringway-correlation"]} for job in jobs]
+            results = [ringway.NewMessage(b"done", headers=headers) for headers in names]
+            client.open(f"{name}.flow").put_many(results)
+            return len(jobs)
 
-        assert work(charge, first) == instances + 1
+        def work(queue: ringway.Queue, left: int) -> None:
+            while left > 0:
+                jobs = queue.take(1_000, wait=PATIENCE, acknowledged=True)
+                assert jobs, f"{left} steps do not arrive in {queue}"
+                left -= finish(jobs)
+            assert (left, queue.take()) == (0, [])
+
+        work(charge, instances + 1 - finish(first))
+        until(lambda: flow.run("new").state().steps[0].state == "done", PATIENCE)
         assert flow.run("new").state().steps[1].name == "mail"
-        for step, expected in [("ship", instances), ("mail", 1)]:
-            queue = client.open(f"{name}/{step}")
-            assert work(queue, queue.take(1_000, wait=10, acknowledged=True)) == expected
+        work(client.open(f"{name}/ship"), instances)
+        work(client.open(f"{name}/mail"), 1)
         assert flow.run("new").wait(timeout=10).state == "done"
 
 
