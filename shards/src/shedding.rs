@@ -16,6 +16,13 @@ use crate::limits::{
 };
 use crate::queue::Headroom;
 
+/// Percent of the budget that the steps of workflows may fill.
+pub(crate) const STEPS_PERCENT: u64 = 97;
+/// After how long a full budget may be overdrawn, how fast, and how far: once, and for each shard.
+const OVERDRAFT_AFTER_SECONDS: u64 = 1;
+const OVERDRAFT_BYTES_PER_SECOND: u64 = 2 << 20;
+const OVERDRAFT_BYTES_MAX: u64 = 8 << 20;
+
 /// What is refused. Each step includes the steps before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 #[repr(u8)]
@@ -68,6 +75,8 @@ pub struct Budget {
     stays_until_ns: AtomicU64,
     /// When the allocator should next return free memory to the system, while memory is short.
     release_at_ns: AtomicU64,
+    /// The last time at which a step of a workflow would have had room.
+    full_since_ns: AtomicU64,
     /// The most room that a workflow with children keeps free, and until when that is fresh.
     parents: [AtomicU64; 2],
     /// The number of workflows with running instances, and the bytes of these.
@@ -105,6 +114,7 @@ impl Budget {
             look_at_ns,
             stays_until_ns,
             release_at_ns,
+            full_since_ns: AtomicU64::new(0),
             parents: Default::default(),
             workflows: Default::default(),
             histories: Mutex::default(),
@@ -134,6 +144,15 @@ impl Budget {
     /// The same, together with the bytes that indexes and the next checkpoint will need.
     pub fn used_or_reserved(&self) -> u64 {
         self.used() + self.headroom.promised() + self.reserved.load(Ordering::Relaxed)
+    }
+
+    /// Returns the bytes by which the work that frees memory may exceed its limit. A burst can take
+    /// the usage beyond the budget, and only that work lowers it again. Caches and history get time
+    /// to make way first, and half of the documented allowance remains.
+    pub(crate) fn overdraft_bytes(&self, shards: usize, now_ns: u64) -> u64 {
+        let full_ns = now_ns.saturating_sub(self.full_since_ns.load(Ordering::Relaxed));
+        let seconds = (full_ns / 1_000_000_000).saturating_sub(OVERDRAFT_AFTER_SECONDS);
+        (seconds * OVERDRAFT_BYTES_PER_SECOND).min(OVERDRAFT_BYTES_MAX * (1 + shards as u64))
     }
 
     /// Changes the part of these bytes that one shard has reserved.
@@ -216,6 +235,9 @@ impl Budget {
         self.look_at_ns.store(now_ns + MEMORY_LOOK_NS, Ordering::Relaxed);
         self.used.store(used, Ordering::Relaxed);
         self.headroom.set_used(used);
+        if self.used_or_reserved() < self.bytes() / 100 * STEPS_PERCENT {
+            self.full_since_ns.store(now_ns, Ordering::Relaxed);
+        }
         let before = self.shed();
         let step = |bytes: u64, last: Shed| {
             let percent = bytes.saturating_mul(100) / self.bytes();

@@ -27,6 +27,8 @@ use crate::{Generator, Scale, exchange};
 const PATIENCE_NS: u64 = 100_000_000_000;
 /// The longest pause between two looks at queues that have nothing ready.
 const REST_NS_MAX: u64 = 500_000_000;
+/// The same while a workflow has further pages of instances.
+const PAGING_NS_MAX: u64 = 10_000_000;
 /// Messages that are due later than this are removed.
 const AWAITED_MS: u64 = 10_000;
 /// How often a pass returns to the groups that had work.
@@ -66,8 +68,8 @@ pub trait Stage {
 /// If a request gets no answer, the work stops before its end, or no put is accepted after it.
 pub fn drain(generator: &mut Generator, stage: &mut dyn Stage) -> Checked {
     (generator.is_active, generator.is_leaving) = (false, true);
-    let (chance, refusal) = (generator.chance.fork(), String::new());
-    let mut drain = Drain { stage, generator, peer: None, chance, results: 0, refusal };
+    let (chance, (refusal, pages)) = (generator.chance.fork(), Default::default());
+    let mut drain = Drain { stage, generator, peer: None, chance, results: 0, refusal, pages };
     drain.until_done("workers cannot finish", Drain::work)?;
     drain.until_done("queues cannot be deleted", Drain::delete_all)?;
     drain.until_done("the room does not return", Drain::put_again)?;
@@ -85,6 +87,8 @@ struct Drain<'a> {
     results: u64,
     /// The last refusal, which often explains a failure.
     refusal: String,
+    /// For each workflow, the id after which the next pass looks at its instances.
+    pages: BTreeMap<QueueId, String>,
 }
 
 /// A group of a queue.
@@ -118,7 +122,8 @@ impl Drain<'_> {
             } else if now_ns > since_ns + PATIENCE_NS {
                 return Err(format!("{failure}: {:?}; last refusal: {}", now.left, self.refusal));
             }
-            self.stage.rest(((now_ns - since_ns) / 4).clamp(1_000, REST_NS_MAX));
+            let rest_ns_max = if self.pages.is_empty() { REST_NS_MAX } else { PAGING_NS_MAX };
+            self.stage.rest(((now_ns - since_ns) / 4).clamp(1_000, rest_ns_max));
             before = now;
         }
     }
@@ -214,7 +219,9 @@ impl Drain<'_> {
     /// Gives instances the signals and lost messages that they wait for. Returns false if the queue
     /// has no workflow.
     fn tend_workflow(&mut self, (name, queue): (&str, QueueId), pass: &mut Pass) -> Checked<bool> {
-        let page = self.instances(queue, "running")?;
+        // A workflow that is short of room lets only one instance go on, which can be on any page.
+        let after = self.pages.remove(&queue).unwrap_or_default();
+        let page = self.instances(queue, "running", &after)?;
         let running = page["counts"]["running"].as_u64().filter(|_| page["version"] != 0);
         let Some(running) = running else {
             if name == INNER {
@@ -223,7 +230,7 @@ impl Drain<'_> {
             return Ok(false);
         };
         if page["counts"]["failed"] != 0 {
-            let failed = self.instances(queue, "failed")?;
+            let failed = self.instances(queue, "failed", "")?;
             let ids = list(&failed["instances"]).iter().map(|it| &it["id"]);
             let done = self.workflows(queue, ids.map(|id| json!({ "cancel": { "id": id } })))?;
             pass.finished += done.iter().filter(|it| !it.is_null()).count() as u64;
@@ -240,16 +247,21 @@ impl Drain<'_> {
             json!({ "signal": { "id": instance["id"], "step": step["name"], "result": "[]" } })
         });
         let signalled = self.workflows(queue, signals)?;
-        pass.finished += signalled.iter().filter(|it| !it.is_null()).count() as u64;
+        let signalled = signalled.iter().filter(|it| !it.is_null()).count() as u64;
+        pass.finished += signalled;
+        if page["more"] == true {
+            let last = instances.last().and_then(|it| it["id"].as_str()).unwrap_or_default();
+            self.pages.insert(queue, if signalled > 0 { after } else { last.into() });
+        }
         let texts = shown.iter().take(3).map(|it| shorten(&it.to_string()));
         pass.left.extend(texts.map(|it| format!("{it:.900}")));
         pass.left.extend((running > 0).then(|| format!("{name} has {running} running instances")));
         Ok(true)
     }
 
-    /// Returns the first page that has instances in a state.
-    fn instances(&mut self, queue: QueueId, state: &str) -> Checked<Value> {
-        let mut page = json!([{ "more": true }, ""]);
+    /// Returns the first page after an id that has instances in a state.
+    fn instances(&mut self, queue: QueueId, state: &str, after: &str) -> Checked<Value> {
+        let mut page = json!([{ "more": true }, after]);
         while page[0]["more"] == true && list(&page[0]["instances"]).is_empty() {
             let list = json!({ "limit": 100, "after": page[1] });
             page = self.workflow(queue, &json!({ "list_in": [state, list] }))?;
@@ -356,6 +368,7 @@ impl Drain<'_> {
 
     fn delete_all(&mut self) -> Checked<Pass> {
         let mut pass = Pass::default();
+        self.pages.clear();
         for (name, queue) in self.queues()? {
             self.ask(Request::Delete { queue })?;
             pass.left.push(name);

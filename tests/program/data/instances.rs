@@ -54,11 +54,12 @@ fn running(client: &Client) -> u64 {
 struct Worker {
     items: usize,
     ran: BTreeSet<Vec<u8>>,
+    memory_kib_max: u64,
 }
 
 impl Worker {
     fn new(items: usize) -> Self {
-        Self { items, ran: BTreeSet::new() }
+        Self { items, ran: BTreeSet::new(), memory_kib_max: MEMORY_KIB_MAX }
     }
 
     /// Does a step of a queue. Returns false if it has none.
@@ -75,7 +76,7 @@ impl Worker {
         within("the result has room", PATIENCE, || {
             client.finish(&taken, taken.all(), &result).is_ok()
         });
-        check_memory(server);
+        check_memory(server, self.memory_kib_max);
         true
     }
 
@@ -98,12 +99,12 @@ impl Worker {
     }
 }
 
-fn check_memory(server: &Server) {
+fn check_memory(server: &Server, kib_max: u64) {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid()));
     let status = status.expect("the server runs");
     let mut words = status.split_whitespace().skip_while(|word| *word != "RssAnon:");
     let kib: u64 = words.nth(1).and_then(|it| it.parse().ok()).expect("a number");
-    assert!(kib <= MEMORY_KIB_MAX, "{kib} KiB");
+    assert!(kib <= kib_max, "{kib} KiB");
 }
 
 #[test]
@@ -123,6 +124,27 @@ fn steps_that_are_held_back_continue_after_a_restart() {
     assert!(worker.ran.len() < 1_000, "first steps are held back");
     data.kill(server);
     worker.drain(&data.serve(&FLAGS), &["a", "b"]);
+}
+
+#[test]
+fn instances_end_although_they_have_more_than_the_budget() {
+    let (data, mut worker) = (Data::new(), Worker::new(0));
+    let server = data.serve(&["--shards=2", "--spin=0s", "--memory=1GiB"]);
+    start(&server.client(), &chain(&["a", "b", "c"]), 1_050);
+    let client = server.client();
+    worker.memory_kib_max = u64::MAX;
+    while worker.ran.len() < 1_050 {
+        worker.work(&server, &client, "a", 300);
+    }
+    data.kill(server);
+    let mut server = data.serve(&FLAGS);
+    worker.memory_kib_max = (64 + 3 * 16) << 10;
+    server.next_line_with("all puts and new connections");
+    // The only worker would otherwise keep a step whose result has to wait for other instances.
+    let client = server.client();
+    let steps = client.open("b").expect("restored");
+    until("steps are recalled", || client.stat_queue(steps).is_ok_and(|it| it.sum("ready") < 3));
+    worker.drain(&server, &["a", "b", "c"]);
 }
 
 #[test]
@@ -181,6 +203,24 @@ fn a_disk_that_fills_up_is_shared_by_many_small_workflows() {
 }
 
 #[test]
+fn children_that_wait_for_room_do_not_keep_their_parents_from_leading() {
+    let server = Server::start(&["--shards=1", "--spin=0s", "--memory=64MiB"]);
+    let (client, mut worker) = (server.client(), Worker::new(0));
+    client.workflow("child").define(&chain(&["a", "b"])).expect("defined");
+    for number in 0..8 {
+        let flow = client.workflow(&format!("flow{number}"));
+        flow.define(&chain(&["a", "child.flow", "c"])).expect("defined");
+        (0..100).for_each(|it| _ = flow.start(&it.to_string(), b"").expect("begun"));
+    }
+    worker.come_late(&server, &["a"]);
+    while worker.ran.len() < 4 * 800 {
+        within("a step is ready", PATIENCE, || {
+            ["a", "b", "c"].iter().any(|queue| worker.work(&server, &client, queue, 0))
+        });
+    }
+}
+
+#[test]
 fn an_instance_that_can_never_fit_fails_and_lets_others_end() {
     let server = Server::start(&FLAGS);
     let (client, mut worker) = (server.client(), Worker::new(1_000));
@@ -233,7 +273,7 @@ fn a_backlog_of_starts_waits_for_room() {
     (0..120).for_each(|_| put_starts(&client, 1_000));
     client.resume(queue).expect("resumed");
     until("starts wait", || client.stat_queue(queue).expect("its figures").get(0, "delayed") > 0);
-    check_memory(&server);
+    check_memory(&server, MEMORY_KIB_MAX);
 }
 
 #[test]

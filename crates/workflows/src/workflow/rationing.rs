@@ -314,12 +314,14 @@ impl Workflow {
         ((self.size - self.ended_size).heap + tables) as u64
     }
 
-    /// Returns how far the instance is from its end that is nearest to it, in 256ths of its steps,
-    /// or `None` if no instance has a step that is due or in a queue.
-    pub fn nearest(&self) -> Option<u8> {
+    /// Describes the instance that is nearest to its end, among those with a step that is due or in
+    /// a queue: whether it is a child, and the 256ths of its steps that are left. A child leaves
+    /// the room to the leader of its parents, so its workflow must not keep them from leading.
+    pub fn nearest(&self) -> Option<(bool, u8)> {
         let Rationing { out, held, .. } = &self.rationing;
         let out = out.iter().find(|(_, count)| **count > 0).map(|(rank, _)| rank);
-        out.into_iter().chain(held.first().map(|it| &it.0)).map(|it| it.distance).min()
+        let rank = out.into_iter().chain(held.first().map(|it| &it.0)).min()?;
+        Some((rank.is_child, rank.distance))
     }
 
     /// Returns true if it limits its steps.

@@ -15,14 +15,15 @@ use super::{DRAINING, Performer};
 use crate::limits::{LARGE_QUEUE_DIVISOR, SHED_PUTS_PERCENT};
 use crate::queue::journal::SHORT_BYTES;
 use crate::queue::{Post, Store, is_progress};
-use crate::shedding::Budget;
+use crate::shedding::{Budget, STEPS_PERCENT};
 use crate::storage::archive::Shortage;
 
 /// Percent of the memory budget that workflows divide among their instances.
 const INSTANCES_PERCENT: u64 = 92;
-/// Percent that results may fill, that the steps of leaders may fill, and that urgent results may.
+/// Percent that long results may fill, that short ones may, and that urgent ones may. Steps and
+/// urgent results may also [overdraw](Budget::overdraft_bytes) their shares.
 const RESULTS_PERCENT: u64 = 94;
-const STEPS_PERCENT: u64 = 97;
+const SHORT_PERCENT: u64 = 99;
 const URGENT_PERCENT: u64 = 100;
 const _: () = assert!(SHED_PUTS_PERCENT < INSTANCES_PERCENT, "puts leave room for instances");
 /// An instance may have this fraction of the memory, since a checkpoint or a join copies it, and
@@ -322,10 +323,10 @@ impl Performer {
         is_urgent: impl Fn() -> bool,
     ) -> Result<(), Rejection> {
         let is_plenty = self.check_memory(bytes as u64, RESULTS_PERCENT).is_ok();
-        let percent = if is_plenty || bytes <= SHORT_BYTES || is_urgent() {
-            URGENT_PERCENT
-        } else {
-            RESULTS_PERCENT
+        let percent = match bytes {
+            _ if is_plenty || is_urgent() => URGENT_PERCENT,
+            ..=SHORT_BYTES => SHORT_PERCENT,
+            _ => RESULTS_PERCENT,
         };
         self.claim_memory(bytes as u64, percent)?;
         let journal = self.stores.journal();
@@ -338,7 +339,10 @@ impl Performer {
         // The result of a step that was sent must not wait for the copy of a checkpoint.
         let is_step = percent == STEPS_PERCENT;
         let used = if is_step { taken_or_reserved(budget) } else { budget.headroom().taken() };
-        let fits = used + bytes <= budget.bytes() / 100 * percent;
+        let over = (used + bytes).saturating_sub(budget.bytes() / 100 * percent);
+        let fits = over == 0
+            || (is_step || percent == URGENT_PERCENT)
+                && over <= budget.overdraft_bytes(self.stats.len(), self.now.ns);
         fits.then_some(()).ok_or(NO_MEMORY)
     }
 
