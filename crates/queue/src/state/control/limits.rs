@@ -288,11 +288,14 @@ impl Limiter {
     }
 
     /// Returns when a selection may find more than the last one, without any request in between.
-    pub fn next_chance_ns(&self, now_ns: u64) -> Option<u64> {
+    pub fn next_chance_ns(&mut self, now_ns: u64) -> Option<u64> {
         if self.due_ns > now_ns || self.subqueues.is_unfinished() {
             return Some(self.due_ns.max(now_ns));
         }
-        self.tenants.resting.peek().map(|first| first.0.0)
+        let Reverse((due_ns, _)) = *self.tenants.resting.peek()?;
+        // If no selection has begun, the same time would otherwise be due again and again.
+        self.wake(now_ns);
+        Some(due_ns)
     }
 
     /// Counts a delivery to the group with this slot and index.

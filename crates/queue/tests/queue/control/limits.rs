@@ -42,6 +42,23 @@ fn a_rate_holds_in_every_window_for_any_number_of_waiting_consumers() {
 }
 
 #[test]
+fn a_waiting_take_sleeps_when_the_pause_of_an_idle_tenant_is_over() {
+    let mut shop = Shop::new(r#""tenant_rate": "100/s", "concurrency": 1"#);
+    shop.put("a", &[tenant("a")], 2).unwrap();
+    assert_eq!(shop.take(1).1, "a");
+    let take = Take { wait_ms: 20_000, ..take_of(shop.queue, GroupId::DEFAULT, 1) };
+    let stage = &mut shop.stage;
+    stage.store.wait(&take, Origin::of_server(0, 1), stage.now).unwrap();
+    for ms in [0, 50, 0, 0] {
+        stage.advance(ms);
+        assert!(
+            stage.store.next_answer(stage.now, &mut Taken::new(), &mut Stored::new()).is_none()
+        );
+    }
+    assert!(stage.store.next_deadline() > Some(stage.now.ns));
+}
+
+#[test]
 fn limits_continue_after_a_restart_and_can_be_changed() {
     let limits = [
         ("rate", r#""1/h""#, r#""none""#),
