@@ -348,6 +348,17 @@ fn dead_letters_come_back_to_a_queue_that_has_another_name() {
 }
 
 #[test]
+fn a_spreading_with_an_impossible_level_leaves_no_part() {
+    let plane = plane(2);
+    let peer = &mut peers(&plane)[0];
+    let queue = declare(peer, "jobs", 0, SpreadOrder::PerKey);
+    let level = ringway_protocol::Level::Replicated;
+    let new = QueueOptions { spread: 2, level, ..options(peer, queue) };
+    assert_eq!(peer.ask(Request::Alter { queue, options: new }).code(), Code::Unsupported);
+    assert_eq!(crate::spread::parts(peer, "jobs").len(), 1);
+}
+
+#[test]
 fn keys_get_other_parts_only_while_no_message_has_one() {
     let plane = plane(4);
     let mut peers = peers(&plane);

@@ -131,15 +131,7 @@ impl Store {
     /// and bytes remove no message that a group needs. Visits each segment if the queue begins or
     /// ceases to keep messages that are done.
     pub fn alter(&mut self, id: QueueId, options: QueueOptions, now: Now) -> Result<(), Rejection> {
-        let queue = self.catalog.get(id)?;
-        let level = queue.options.level;
-        check_spread(&queue.name, queue.options.spread, options.spread)?;
-        let options = self.catalog.with_level(fit(&queue.name, options)?, level)?;
-        if options.level.is_memory() != level.is_memory() {
-            let sentence = "a queue cannot change between memory and disk: declare another queue \
-                with the new level, and move the messages";
-            return Err(Rejection::new(Code::InvalidOption, sentence));
-        }
+        let options = self.check_options(id, &options)?;
         self.on_altering(id, &options)?;
         let before = self.set_options(id.slot() as u32, options, now);
         let queue = self.catalog.get_mut(id)?;
@@ -203,11 +195,23 @@ impl Store {
         before
     }
 
-    /// Returns an error if a queue cannot have these options.
-    pub fn check_options(&self, id: QueueId, options: &QueueOptions) -> Result<(), Rejection> {
+    /// Returns the options with the level that the queue would get, or an error if it cannot have
+    /// them.
+    pub fn check_options(
+        &self,
+        id: QueueId,
+        options: &QueueOptions,
+    ) -> Result<QueueOptions, Rejection> {
         let queue = self.catalog.get(id)?;
+        let level = queue.options.level;
         check_spread(&queue.name, queue.options.spread, options.spread)?;
-        fit(&queue.name, *options).map(|_| ())
+        let options = self.catalog.with_level(fit(&queue.name, *options)?, level)?;
+        if options.level.is_memory() != level.is_memory() {
+            let sentence = "a queue cannot change between memory and disk: declare another queue \
+                with the new level, and move the messages";
+            return Err(Rejection::new(Code::InvalidOption, sentence));
+        }
+        Ok(options)
     }
 
     /// Pauses or resumes the puts and the takes of a queue. Paused puts are refused, and paused

@@ -278,8 +278,12 @@ impl<'a> Part<'a> {
     /// Declares it on this shard. Returns its id, and true if it was created.
     pub fn declare(&self, performer: &mut Performer) -> Result<(QueueId, bool), Rejection> {
         // A new part needs its level from the start. One that exists may have other options.
-        let mut declare = |it| performer.declare_part(self.partition, self.name, it, self.number);
-        let (queue, made) = declare(Some(self.options)).or_else(|_| declare(None))?;
+        let new =
+            performer.declare_part(self.partition, self.name, Some(self.options), self.number);
+        let (queue, made) = new.or_else(|why| {
+            let existing = performer.stores.at(self.partition).open(self.name);
+            existing.map(|queue| (queue, false)).map_err(|_| why)
+        })?;
         // A part can exist although no shard has it in its tables: for example, a dead-letter queue
         // that a part has created for itself. It still needs the options and traits. A part in the
         // tables does not: it gets every change directly, and may be newer than this request.

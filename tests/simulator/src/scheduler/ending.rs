@@ -1,5 +1,7 @@
 //! The end of a run: everything is answered, every message comes, and connections close.
 
+use ringway_shards::limits::CHECKPOINT_RATE_BYTES;
+
 use super::*;
 use crate::backlog::Account;
 
@@ -69,7 +71,10 @@ impl Scheduler {
     pub fn await_room(&mut self, slack_bytes: u64) -> Result<(), String> {
         let queues = self.shards.queues();
         self.shards.directory().into_iter().for_each(|it| it.keep_real_pauses());
-        self.settle("room returns", ROOM_NS, |this| this.shards.has_room(&queues, slack_bytes))
+        // The pause before the next checkpoint grows with the last one.
+        let bytes = self.shards.directory().map_or(0, |it| it.archive().checkpoint().bytes());
+        let within_ns = ROOM_NS + 1_000_000_000 * (bytes / CHECKPOINT_RATE_BYTES);
+        self.settle("room returns", within_ns, |this| this.shards.has_room(&queues, slack_bytes))
     }
 
     /// Disconnects all clients, sometimes after the plane has stopped. Runs until all is complete.
