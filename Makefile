@@ -184,10 +184,6 @@ bridge: ## the bridge to NATS and Kafka: its lints, and its tests with real serv
 k6: ## test the scripts in scripts/k6 with the debug build; RINGWAY=PROGRAM tests with that one
 	@scripts/k6.sh
 
-.PHONY: api
-api: ## whether the Rust and Python APIs still serve programs of the last release
-	@scripts/api.sh $(ARGS)
-
 .PHONY: options
 options: ## write openapi.json, and what derives from the tables of options and operations
 	WRITE_DERIVED=yes cargo test --quiet --package ringway-jobs --test derived

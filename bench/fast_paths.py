@@ -58,7 +58,7 @@ def serving(program: str, shards: int, *more: str, without: str = "") -> Iterato
         port, cpu = Path(folder, "port"), min(os.sched_getaffinity(0))
         flags = ["--listen=127.0.0.1:0", f"--shards={shards}", "--spin=0s", *more]
         command = ["taskset", "-c", str(cpu), program, "serve", f"--port-file={port}", *flags]
-        variables = os.environ | {"WITHOUT_FAST_PATHS": without}
+        variables = os.environ | {"WITHOUT_FAST_PATHS": without, "RINGWAY_IN_MEMORY": "true"}
         with subprocess.Popen(command, env=variables, stderr=subprocess.DEVNULL) as server:
             try:
                 while not port.exists() and server.poll() is None:

@@ -18,7 +18,7 @@ record() {
 
 nats-server --addr $host --log "$folder/log" &
 broker=$!
-"$ringway" serve --listen $host --shards 1 --spin 0s &
+"$ringway" serve --in-memory --listen $host --shards 1 --spin 0s &
 until "$ringway" queue declare orders; do ((SECONDS < 30)) && sleep 0.5 || exit 1; done
 "$bridge" --from queue:orders --group default --to "nats-core://$host/orders" --http $host:7317 &
 "$ringway" queue put orders first

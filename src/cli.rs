@@ -115,7 +115,10 @@ pub fn run() -> ExitCode {
     }
     secrets::hide();
     let outcome = match cli.command {
-        Command::Serve(arguments) => serve::run(&arguments),
+        Command::Serve(mut arguments) => {
+            matches.subcommand().inspect(|(_, given)| arguments.flags.note_sources(given));
+            serve::run(&arguments)
+        }
         Command::Load(arguments) => load::run(*arguments),
         Command::Report(arguments) => results::run(&arguments),
         Command::Tune(arguments) => tune::run(&arguments),

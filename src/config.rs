@@ -190,6 +190,7 @@ fn front(settings: &Settings) -> Result<Front, Failure> {
         let sentence = format!("sqs_account: '{}' is no account", settings.sqs_account);
         return Err(Failure::usage(sentence, "write twelve digits, in a file within quotes"));
     }
+    front.accepts_unenforced = settings.sqs_accept_unenforced;
     front.idle_ms = timeout_ms("http_idle", settings.http_idle)?;
     // If --greeting-timeout is set, it also limits unused HTTP connections.
     if settings.greeting_timeout == Settings::default().greeting_timeout {
@@ -219,7 +220,7 @@ fn partitions(settings: &Settings) -> Result<Option<usize>, Failure> {
         }
         Some(_) if settings.data.is_none() => Err(Failure::usage(
             "partitions: without a data directory, each shard has one partition",
-            "add --data DIR, or leave --partitions out",
+            "give --data DIR in place of --in-memory, or leave --partitions out",
         )),
         Some(count) => Ok(Some(count as usize)),
     }

@@ -8,9 +8,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::parser::ValueSource;
 use serde::Serialize;
 
 use crate::settings::Settings;
+use crate::settings::storing::Source;
 use crate::units::{CpuList, Memory, QuotaList, ShardCount, ShardPorts, Size, Span, count};
 use crate::values::switch;
 
@@ -75,11 +78,22 @@ pub struct Flags {
     #[arg(long, value_name = "DIGITS", env = "RINGWAY_SQS_ACCOUNT")]
     sqs_account: Option<String>,
 
+    /// Let clients of SQS set encryption and policies that deny, although these have no effect
+    #[arg(long, env = "RINGWAY_SQS_ACCEPT_UNENFORCED", value_name = "BOOL", value_parser = switch,
+        num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    sqs_accept_unenforced: Option<bool>,
+
     /// Directory in which queues and messages are stored, so that they survive a restart
-    /// [default: none, everything is in memory]
-    #[arg(long, value_name = "DIR", env = "RINGWAY_DATA")]
+    /// [default: $XDG_STATE_HOME/ringway, or ~/.local/state/ringway]
+    #[arg(long, value_name = "DIR", env = "RINGWAY_DATA",
+        value_parser = OsStringValueParser::new().map(PathBuf::from))]
     #[serde(skip)]
     data: Option<PathBuf>,
+
+    /// Store nothing: all queues and messages are lost when the server ends
+    #[arg(long, env = "RINGWAY_IN_MEMORY", value_name = "BOOL", value_parser = switch,
+        num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    in_memory: Option<bool>,
 
     /// Partitions of a new data directory or cluster, 1 to 256; an existing one keeps its number
     /// [default: 256]
@@ -272,9 +286,23 @@ pub struct Flags {
     /// How log lines are written: text, json, or auto for text on a terminal [default: auto]
     #[arg(long, value_name = "FORMAT", env = "RINGWAY_LOG_FORMAT")]
     log_format: Option<String>,
+
+    /// Where `--data` and `--in-memory` are from.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub storage_sources: [Source; 2],
 }
 
 impl Flags {
+    /// Notes the sources of the flags that exclude each other.
+    pub fn note_sources(&mut self, matches: &clap::ArgMatches) {
+        self.storage_sources = ["data", "in_memory"].map(|it| match matches.value_source(it) {
+            Some(ValueSource::CommandLine) => Source::Flag,
+            Some(_) => Source::Variable,
+            None => Source::File,
+        });
+    }
+
     /// Whether a token is given, or a file with one.
     pub fn has_token(&self) -> bool {
         self.token.is_some() || self.token_file.is_some()

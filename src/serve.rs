@@ -35,7 +35,7 @@ use crate::flags::Flags;
 use crate::logging::{self, notice};
 use crate::privileges;
 use crate::renewal::{Renewal, WatchedFiles};
-use crate::settings::Settings;
+use crate::settings::{Settings, storing};
 use crate::signals::Stop;
 use crate::supervisor;
 use crate::units::{CpuList, ShardCount, count};
@@ -43,7 +43,7 @@ use crate::units::{CpuList, ShardCount, count};
 #[derive(Args)]
 pub struct ServeArguments {
     #[command(flatten)]
-    flags: Flags,
+    pub flags: Flags,
 
     /// Print the effective configuration as TOML, and serve nothing
     #[arg(long)]
@@ -100,9 +100,13 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     panics::make_all_threads_vital();
     ringway_shards::machine::heap::limit_free_memory();
     let mut settings = Settings::read(&arguments.flags)?;
+    let has_default_directory = settings.store_by_default()?;
     let files = WatchedFiles::new(&settings);
     let late = |why: Failure| if settings.lacks_secrets() { why.passing() } else { why };
     let config = Config::check(&settings).map_err(late)?;
+    if has_default_directory {
+        storing::check_port(config.plane.listen.port())?;
+    }
     let cpus = choose_cpus(&config.plane.cpus)?;
     probe::raise_limits();
     let (shards, shortage) = match config.shards {
@@ -140,8 +144,8 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     let spans = exporter.as_ref().map(|exporter| exporter.reports.clone());
     let capabilities = Some(privileges::needed(&settings));
     let plane = PlaneConfig { shards, cpus, linux, audit, spans, capabilities, ..config.plane };
-    let server =
-        Server::start(plane, config.cluster, arguments.cluster_log_bytes).map_err(start_failure)?;
+    let server = Server::start(plane, config.cluster, arguments.cluster_log_bytes)
+        .map_err(|error| start_failure(error, has_default_directory))?;
     // Threads that begin now have none of the privileges of the start.
     let no_thread =
         |error| Failure::unable(format!("cannot start a thread: {error}"), THREADS_REMEDY);
@@ -153,7 +157,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     if arguments.until_stdin_ends {
         follow_stdin().map_err(no_thread)?;
     }
-    let announced = announce(&server, config.port_file.as_deref())?;
+    let announced = announce(&server, settings.data.as_deref(), config.port_file.as_deref())?;
     supervisor::tell(NotifyState::Ready);
     let renewal = Renewal { files, certificates, users: config.users, monitor: config.monitor };
     let signal = supervisor::watch(
@@ -317,7 +321,7 @@ fn probe_host(config: &Config, shards: usize) -> Result<LinuxConfig, Failure> {
     Ok(LinuxConfig { receive: probe.mode, ..options.world })
 }
 
-fn start_failure(error: StartError) -> Failure {
+fn start_failure(error: StartError, has_default_directory: bool) -> Failure {
     match error {
         // The limits of the host, found too late for the probe.
         StartError::World { .. } | StartError::Executor(_) | StartError::Resources(_) => {
@@ -327,6 +331,7 @@ fn start_failure(error: StartError) -> Failure {
             error,
             "nothing was started; `ringway data repair DIR --to NEW` copies all that is intact",
         ),
+        StartError::Data(_) if has_default_directory => Failure::unable(error, storing::CHOOSE),
         StartError::Data(_) => Failure::unable(error, "nothing was started"),
         StartError::Config(_) => Failure::usage(error, "see `ringway serve --help`"),
         StartError::Bind { address, source } if source.kind() == ErrorKind::AddrNotAvailable => {
@@ -340,16 +345,22 @@ fn start_failure(error: StartError) -> Failure {
 }
 
 /// The one line of a start, and the port file, which goes when this is dropped.
-fn announce(server: &Server, port_file: Option<&Path>) -> Result<PortFile, Failure> {
+fn announce(
+    server: &Server,
+    data: Option<&Path>,
+    port_file: Option<&Path>,
+) -> Result<PortFile, Failure> {
+    let storage = data.map_or("in memory only".into(), |it| format!("data in {}", it.display()));
     let address = match server {
         Server::Single(plane) => {
-            describe(plane);
+            describe(plane, &storage);
             plane.address()
         }
         Server::OfCluster(host) => {
             let Host { address, cluster_address, .. } = &**host;
             notice(format_args!(
-                "serving on {address}: a host of a cluster at {cluster_address}, driver {}",
+                "serving on {address}: a host of a cluster at {cluster_address}, {storage}, \
+                 driver {}",
                 driver::choice()
             ));
             *address
@@ -362,7 +373,7 @@ fn announce(server: &Server, port_file: Option<&Path>) -> Result<PortFile, Failu
     Ok(announced)
 }
 
-fn describe(plane: &Plane) {
+fn describe(plane: &Plane, storage: &str) {
     let shards = plane.stats().len();
     let ports: Vec<_> =
         plane.shard_addresses().iter().map(|address| address.port().into()).collect();
@@ -375,7 +386,7 @@ fn describe(plane: &Plane) {
         GatewayPorts::All | GatewayPorts::None => String::new(),
     };
     notice(format_args!(
-        "serving on {}: {shards} shard{} on {cpus}{}{gateway}, driver {}",
+        "serving on {}: {shards} shard{} on {cpus}{}{gateway}, {storage}, driver {}",
         plane.address(),
         if shards == 1 { "" } else { "s" },
         if ports.is_empty() { String::new() } else { format!(", own port {}", CpuList(ports)) },

@@ -5,6 +5,7 @@
 //! read once into [`Settings`]. Nothing is checked here but names and forms; see [`crate::config`].
 
 mod file;
+pub mod storing;
 
 use std::path::PathBuf;
 
@@ -35,6 +36,7 @@ pub struct Settings {
     pub proxies: String,
     pub sqs_url: String,
     pub sqs_account: String,
+    pub sqs_accept_unenforced: bool,
     pub shards: ShardCount,
     pub cpus: CpuList,
     pub pin_shards: bool,
@@ -71,6 +73,7 @@ pub struct Settings {
     pub queue_deliveries_max: u32,
     pub queue_when_full: String,
     pub data: Option<PathBuf>,
+    pub in_memory: bool,
     pub partitions: Option<u64>,
     pub cluster_listen: String,
     pub cluster_hosts: String,
@@ -100,6 +103,7 @@ impl Default for Settings {
             proxies: String::new(),
             sqs_url: String::new(),
             sqs_account: front::ACCOUNT.to_owned(),
+            sqs_accept_unenforced: false,
             shards: ShardCount::Auto,
             cpus: CpuList::default(),
             pin_shards: true,
@@ -133,6 +137,7 @@ impl Default for Settings {
             queue_deliveries_max: queue.deliveries_max,
             queue_when_full: queue.full_policy.as_str().to_owned(),
             data: None,
+            in_memory: false,
             partitions: None,
             cluster_listen: String::new(),
             cluster_hosts: String::new(),
@@ -169,13 +174,14 @@ impl Settings {
         table.extend(said);
         let has_queue_limits =
             ["queue_messages_max", "queue_bytes_max"].into_iter().any(|it| table.contains_key(it));
-        let mut settings = values::file::convert(table.into()).map_err(|error| {
+        let mut settings: Self = values::file::convert(table.into()).map_err(|error| {
             Failure::usage(
                 format!("the settings are wrong: {error}"),
                 "see `ringway serve --print-config` for the names and forms",
             )
         })?;
         flags.set_paths(&mut settings);
+        settings.choose_storage(flags.storage_sources)?;
         Ok(Self { has_queue_limits, ..settings })
     }
 

@@ -88,7 +88,7 @@ func (j *callJob) checkLost(ctx context.Context) error {
 		return nil
 	}
 	return outcomeUnknown(refusal(ErrNoSuchQueue,
-		"the job was lost with the queue %q: was the server restarted without --data?",
+		"the job was lost with the queue %q: was the server restarted with --in-memory?",
 		j.queue.name))
 }
 

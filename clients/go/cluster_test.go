@@ -156,5 +156,5 @@ func TestCallsContinueWhenTheGroupOfTheirReplyQueueIsLost(t *testing.T) {
 		name = fmt.Sprint("jobs", number)
 	}
 	equal(t, replyQueueFor(name) != first, true)
-	equal(t, must(client.Publish(ctx, "other", ringway.Message{}))(t).Matched, 0)
+	equal(t, errorOf(client.Publish(ctx, "other", ringway.Message{})), ringway.ErrUnheard)
 }

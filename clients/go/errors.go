@@ -21,6 +21,11 @@ var (
 	// ErrOutcomeUnknown marks the error of a request that the server may have carried out, and
 	// that is not safe to repeat. An example is a put whose connection ended before the reply.
 	ErrOutcomeUnknown = errors.New("ringway: the request may have been carried out")
+	// ErrUnheard says that no queue is bound to the name of a publish, so nothing was stored.
+	ErrUnheard = errors.New("ringway: no queue is bound to the name")
+	// ErrPublishRefused says that bound queues have refused a publish, for example because they are
+	// full. The other ones have stored it, and would store a repeat again.
+	ErrPublishRefused = errors.New("ringway: bound queues have refused the publish")
 	// ErrProtocol says that the peer is no Ringway server, or has broken the protocol.
 	ErrProtocol = wire.ErrMalformed
 )

@@ -1,7 +1,9 @@
 package ringway
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"ringway/internal/wire"
@@ -135,10 +137,20 @@ type Published struct {
 	Level Level
 }
 
-// Publish puts messages of up to 64 KiB to every queue with a binding that matches the name. A
-// queue that refuses them is counted, and causes no error.
+func (p Published) check() error {
+	if p.Matched == 0 {
+		return ErrUnheard
+	} else if p.Refused > 0 {
+		return fmt.Errorf("%w: %d of %d have stored it", ErrPublishRefused, p.Stored, p.Matched)
+	}
+	return nil
+}
+
+// Publish puts messages of up to 64 KiB to every queue with a binding that matches the name. It
+// fails with [ErrUnheard] if there is none, and with [ErrPublishRefused] if any refuses them. The
+// counts are valid with these two errors, so a caller can allow them with [errors.Is].
 //
-// After a restart without --data, it waits until this client has restored its bindings, and gives
+// After a restart with --in-memory, it waits until this client has restored its bindings, and gives
 // other clients a second for theirs.
 func (c *Client) Publish(ctx context.Context, name string, messages ...Message) (Published, error) {
 	if err := checkName(name); err != nil {
@@ -162,7 +174,7 @@ func (c *Client) Publish(ctx context.Context, name string, messages ...Message) 
 		published := Published{int(r.U32()), int(r.U32()), int(r.U32()), Level(r.U8())}
 		// A client without queues cannot see a restart, but may repeat a publish without a match.
 		if published.Matched > 0 || v == nil || v.number == 1 || time.Since(v.at) >= restoreGrace {
-			return published, r.Err()
+			return published, cmp.Or(r.Err(), published.check())
 		}
 		if err := v.awaitGrace(ctx); err != nil {
 			return Published{}, err

@@ -90,11 +90,12 @@ func At(at time.Time) PutOption {
 	return func(m *Message) { m.number(wire.TagTime, at.UnixMilli()) }
 }
 
-// TTL lets a message expire if it is not delivered within this time after it is ready.
+// TTL lets a message expire if it is not delivered within this time after it is ready. A time
+// of 0 or less is refused, since it is usually the rest of a deadline that has passed.
 func TTL(d time.Duration) PutOption {
 	return func(m *Message) {
-		if d < 0 {
-			m.err = refusal(ErrInvalidOption, "a time to live cannot be negative")
+		if d <= 0 {
+			m.err = refusal(ErrInvalidOption, "a time to live must be positive")
 		} else if err := checkUnit("the time to live", d); err != nil {
 			m.err = err
 		}

@@ -98,11 +98,15 @@ func QueueKeep(d time.Duration) QueueOption { return QueueOption{"keep_ms", d} }
 // that has declared it declares it again when it uses the queue.
 func QueueIdle(d time.Duration) QueueOption { return QueueOption{"idle_ms", d} }
 
-// QueueSpread spreads the queue over several shards, which gives up its overall order.
+// QueueSpread spreads the queue over several shards, which gives up its overall order. Each key
+// keeps its order.
 func QueueSpread(shards int) QueueOption { return QueueOption{"spread", shards} }
 
-// QueueOrderPerKey keeps the order of each key in a spread queue.
+// QueueOrderPerKey keeps the order of each key in a spread queue, which is the default.
 func QueueOrderPerKey() QueueOption { return QueueOption{"spread_order", "per-key"} }
+
+// QueueOrderRelaxed lets the parts of a spread queue ignore the order of keys.
+func QueueOrderRelaxed() QueueOption { return QueueOption{"spread_order", "relaxed"} }
 
 // QueueRate limits the deliveries to all consumers of a group, such as "10/s" or "3/10s".
 func QueueRate(rate string) QueueOption { return QueueOption{"rate", rate} }

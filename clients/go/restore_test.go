@@ -79,7 +79,7 @@ func TestAnIdleClientRestoresAllThatItHasDeclared(t *testing.T) {
 		}
 		return fmt.Sprint(schedules) == "[paused true]" &&
 			errorOf(other.Workflow("order").Start(ctx, "a", nil)) == nil &&
-			must(other.Publish(ctx, "orders.eu", ringway.Message{}))(t).Stored == 1
+			errorOf(other.Publish(ctx, "orders.eu", ringway.Message{})) == nil
 	})
 	equal(t, must(seen.Options(ctx))(t)["concurrency"], 1.)
 	equal(t, stats(ctx, t, seen).Paused, ringway.PauseTakes)

@@ -31,7 +31,10 @@ pub fn check(
         };
     }
     if settings.data.is_none() {
-        return Err(wrong("a host of a cluster needs a data directory", "add --data DIR"));
+        return Err(wrong(
+            "a host of a cluster needs a data directory",
+            "give --data DIR in place of --in-memory",
+        ));
     }
     if !settings.http {
         let remedy = "leave http on; --http-listen can keep it on loopback";

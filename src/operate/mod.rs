@@ -5,15 +5,14 @@ pub mod definitions;
 pub mod failed;
 pub mod status;
 
-use std::io::IsTerminal;
-
 use futures_util::FutureExt;
 use ringway_client::{Client, Code, Error, HeaderFilter, QueueId, QueuePatch};
+use ringway_command::confirm::confirm;
 use ringway_command::remedy::failure;
 use ringway_operator::{Administered, Server};
 use ringway_protocol::{Reply, Request};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::Failure;
 
 /// A server, as a client reaches it.
 pub struct Remote<'a, C>(pub &'a C);
@@ -70,19 +69,4 @@ pub fn finish<T>(task: impl Future<Output = Result<T, Error>>) -> Result<T, Fail
 
 fn now<T>(task: impl Future<Output = T>) -> T {
     task.now_or_never().expect("a blocking client waits within its calls")
-}
-
-/// Asks before an action that cannot be undone, unless the command has `--yes`.
-fn confirm(question: &str, is_confirmed: bool) -> Outcome {
-    if is_confirmed {
-        return Ok(());
-    }
-    if !std::io::stdin().is_terminal() {
-        return Err(Failure::usage("this asks first, and there is no terminal", "add --yes"));
-    }
-    ringway_command::remark!("{} [y/N]", crate::terminal::line(question));
-    match std::io::stdin().lines().next() {
-        Some(Ok(answer)) if ["y", "yes"].contains(&&*answer.trim().to_lowercase()) => Ok(()),
-        _ => Err(Failure::failed("nothing was done", "answer y, or add --yes")),
-    }
 }

@@ -42,7 +42,7 @@ pub fn free_address() -> String {
     addresses.find(is_free).expect("loopback has free ports")
 }
 
-/// Removes variables that would change what the program does.
+/// Removes variables that would change what the program does, and lets servers store nothing.
 pub fn without_settings(mut command: Command) -> Command {
     for (name, _) in std::env::vars() {
         let is_proxy = name.to_lowercase().ends_with("_proxy");
@@ -50,6 +50,8 @@ pub fn without_settings(mut command: Command) -> Command {
             command.env_remove(name);
         }
     }
+    // The flag `--data` overrides it. No test may use the default directory of its user.
+    command.env("RINGWAY_IN_MEMORY", "true");
     command
 }
 
@@ -127,6 +129,11 @@ impl Server {
     pub fn start_as(mut command: Command, arguments: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         make_public(&folder);
+        if command.get_envs().any(|it| it.0 == "RINGWAY_DATA" && it.1.is_some()) {
+            command.env_remove("RINGWAY_IN_MEMORY");
+        } else if command.get_envs().all(|it| it.0 != "RINGWAY_IN_MEMORY") {
+            command.env("RINGWAY_IN_MEMORY", "true");
+        }
         command.arg("serve").arg("--port-file").arg(folder.path().join("port")).args(arguments);
         if !arguments.contains(&"--listen") {
             command.args(["--listen", "127.0.0.1:0"]);

@@ -80,7 +80,7 @@ fn the_default_number_of_shards_fits_the_descriptors() {
 fn too_few_descriptors_are_code_78_with_the_figures() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let command = limited(&folder, USER + 2, &["--nofile=40:40"]);
-    let line = finished(command, &["serve", "--listen", "127.0.0.1:0"]).one_line(78);
+    let line = finished(command, &["serve", "--in-memory", "--listen=127.0.0.1:0"]).one_line(78);
     assert!(line.contains("80 to start") && line.contains("ulimit -n"), "{line}");
 }
 

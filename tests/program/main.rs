@@ -12,6 +12,7 @@ mod consumers;
 mod crowds;
 mod data;
 mod data_command;
+mod defaults;
 mod demo;
 mod deploy;
 mod documented;

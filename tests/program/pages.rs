@@ -38,6 +38,7 @@ fn run_commands(commands: &str, address: &str) -> String {
     let mut command = Command::new("timeout");
     command.args(["120", "bash", "-meuo", "pipefail", "-c", &commands]).current_dir(folder.path());
     command.env("PATH", path).env("RINGWAY_ADDRESS", address).env("RINGWAY_LISTEN", address);
+    command.env("XDG_STATE_HOME", folder.path());
     // On a busy host, a server can take longer than a second until it listens.
     command.env("RINGWAY_SHARD_PORTS", "none").env("RINGWAY_CONNECT_TIMEOUT", "90s");
     let output = command.output().expect("a shell");

@@ -113,7 +113,7 @@ fn a_default_group_that_was_created_again_is_the_default() {
     for (name, flags) in [("plain", &[][..]), ("spread", &["--spread", "2"])] {
         server.queue(&[&["declare", name], flags].concat()).well();
         server.queue(&["group", "create", name, "audit"]).well();
-        server.queue(&["group", "delete", name, "default"]).well();
+        server.queue(&["group", "delete", name, "default", "--yes"]).well();
         server.queue(&["put", name, "a"]).well();
         assert!(server.queue(&["take", name]).one_line(1).contains("no group"));
         server.queue(&["group", "create", name, "default", "--start", "earliest"]).well();
@@ -127,7 +127,7 @@ fn errors_are_one_line_with_a_remedy() {
     for (arguments, code, named) in [
         (vec!["put", "nowhere", "x"], 1, "declare the queue"),
         (vec!["put", "nowhere", "x"], 1, "no queue is called nowhere"),
-        (vec!["group", "delete", "jobs", "default"], 1, "make another one first"),
+        (vec!["group", "delete", "jobs", "default", "--yes"], 1, "make another one first"),
         (vec!["declare", "jobs", "--lease", "1s"], 1, "same options"),
         (vec!["take", "jobs", "--group", "nobody"], 1, "'default'"),
         (vec!["declare", "no spaces"], 2, "1 to 255 letters"),
@@ -247,8 +247,11 @@ fn queues_are_listed_counted_purged_and_removed() {
     let shards = json(&server.queue(&["stat", "--json"]).well());
     let queues = shards.as_array().expect("rows").iter().map(|shard| shard["queues"].as_u64());
     assert_eq!(queues.sum::<Option<u64>>(), Some(3));
-    assert_eq!(json(&server.queue(&["purge", "orders", "--json"]).well())["messages"], 2);
-    assert_eq!(json(&server.queue(&["delete", "mail/out", "--json"]).well())["messages"], 2);
+    assert_eq!(json(&server.queue(&["purge", "orders", "--yes", "--json"]).well())["messages"], 2);
+    assert_eq!(
+        json(&server.queue(&["delete", "mail/out", "--yes", "--json"]).well())["messages"],
+        2
+    );
     assert_eq!(server.queue(&["ls"]).well(), "mail/in\t1\t1\norders\t0\t0\n");
 }
 
@@ -293,13 +296,13 @@ fn a_purge_and_a_move_name_the_messages_for_later() {
     let most = ringway_client::TakeOptions { messages_max: 1_500, ..Default::default() };
     let taken = client.take(jobs, &most).expect("taken");
     client.nack(&taken, &[taken.all()]).expect("returned");
-    let purged = server.queue(&["purge", "jobs"]);
+    let purged = server.queue(&["purge", "jobs", "--yes"]);
     assert!(purged.stderr.contains("1501 messages for later: --all"), "{purged:?}");
     server.queue(&["declare", "other"]).well();
     let moved = server.queue(&["move", "jobs", "other"]);
     assert!(moved.stderr.contains("1501 messages for later: only ready"), "{moved:?}");
     assert_eq!(
-        json(&server.queue(&["purge", "jobs", "--all", "--json"]).well())["messages"],
+        json(&server.queue(&["purge", "jobs", "--yes", "--all", "--json"]).well())["messages"],
         1_501
     );
     assert_eq!(client.stat_queue(jobs).expect("figures").get(0, "messages"), 0);

@@ -2,13 +2,13 @@
 # One part of run.sh. The parts `old` and `dist` build the programs for the others.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-released=f51c540f target=$(realpath -m "${CARGO_TARGET_DIR:-target}") here=tests/release-check
+released=938ff094 target=$(realpath -m "${CARGO_TARGET_DIR:-target}") here=tests/release-check
 work=$target/release-check
 export OLD=$work/$released BUILT_DIST=$work/dist RINGWAY=$work/new/ringway FIRST_PORT=18250
 
 built() { [[ -x $2 ]] || { echo "release-check: run the part $1 first" >&2; exit 1; }; }
 [[ $1 != @(clients|data|upgrades) ]] || built old "$OLD/bin/ringway"
-[[ $1 == @(old|dist|api|git|night) ]] || built dist "$RINGWAY"
+[[ $1 == @(old|dist|git|night) ]] || built dist "$RINGWAY"
 
 tests() {
   scripts/setup.sh dist
@@ -17,9 +17,9 @@ tests() {
   PYTHONPATH=$PWD/clients/python/src:$PWD/clients/python/tests ${within:-} \
     "$work/python/bin/pytest" -p no:cacheprovider -o faulthandler_timeout=0 --tb=short "$@"
 }
-upgrade() { # many consumers of a backlog can crash the old server
+upgrade() {
   cargo run --quiet --package ringway-chaos --bin ringway-chaos -- --program "$RINGWAY" \
-    --upgrade-from "$OLD/bin/ringway" --hosts 3 --backlog 0 --duration 45s "$@"
+    --upgrade-from "$OLD/bin/ringway" --hosts 3 --duration 45s "$@"
 }
 
 case $1 in
@@ -29,8 +29,6 @@ old) scripts/setup.sh build; mkdir -p "$OLD"; git archive $released | tar -x -C 
 dist) rm -rf "$BUILT_DIST" "$work/new" && mkdir -p "$work/new"
   DIST=$BUILT_DIST scripts/dist.sh
   tar -xf "$BUILT_DIST"/*.tar.gz --strip-components=1 -C "$work/new" ;;
-api) scripts/api.sh $released
-  scripts/go.sh build -C tests/released/$released/go -o /dev/null ;;
 clients | data | git) tests "$here/test_$1.py" ;;
 upgrades) upgrade; upgrade --groups 6 ;;
 packages) tests clients/python/tests/test_dist.py ;;

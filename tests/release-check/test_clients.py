@@ -1,4 +1,4 @@
-"""Runs the programs of tests/released with the clients of one release and the server of another.
+"""Runs the programs of tests/released with the clients of the last release and the new server.
 
 The commands of ``ringway``, such as ``queue``, ``work`` and ``load``, stand for the Rust client.
 """
@@ -23,9 +23,7 @@ MIXED = """#!/bin/sh
 case $1 in serve | data | token) exec "{server}" "$@" ;; esac
 exec "{client}" "$@"
 """
-pytestmark = pytest.mark.parametrize(
-    ("client", "server"), [(OLD, NEW), (NEW, OLD)], ids=["old client", "old server"]
-)
+pytestmark = pytest.mark.parametrize(("client", "server"), [(OLD, NEW)], ids=["old client"])
 
 
 @pytest.fixture(autouse=True)

@@ -14,7 +14,7 @@ def work(client: ringway.Client) -> None:
     orders.put(b"coffee")
     orders.put("tea", key="customer-3", priority=2, headers={"table": "7"})
     orders.put_many([b"milk", b"sugar"])
-    seen = [message.payload for message in orders.consume(idle=0.3)]
+    seen = [message.ack() or message.payload for message in orders.consume(idle=0.3)]
     assert seen == [b"tea", b"coffee", b"milk", b"sugar"], seen
 
     orders.put_many([b"1", b"2", b"3"])
@@ -25,7 +25,7 @@ def work(client: ringway.Client) -> None:
     dead = client.open("orders.dead")
     assert dead.stat()["ready"] == 1
     dead.move()
-    assert sorted(message.payload for message in orders.consume(idle=1)) == [b"2", b"3"]
+    assert sorted(it.ack() or it.payload for it in orders.consume(idle=1)) == [b"2", b"3"]
 
     orders.put("later", at=datetime.now(timezone.utc) + timedelta(hours=1))
     (scheduled,) = orders.browse("scheduled")
@@ -59,7 +59,8 @@ async def work_with_asyncio() -> None:
         await asyncio.gather(*(jobs.put(str(number)) for number in range(100)))
         seen = set()
         async for message in jobs.consume(prefetch=20, idle=0.3):
-            seen.add(int(message.payload))
+            async with message:
+                seen.add(int(message.payload))
         assert seen == set(range(100)), seen
 
 

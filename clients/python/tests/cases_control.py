@@ -73,8 +73,9 @@ async def case_controls(client: Client, name: str) -> None:
 async def case_no_prefetch_under_limits(client: Client, name: str) -> None:
     queue = await client.declare(name, concurrency=8)
     await queue.put_many([b""] * 3)
-    async for _ in queue.consume(prefetch=5, idle=0):
-        assert (await queue.stat())["leased"] == 1
+    async for message in queue.consume(prefetch=5, idle=0):
+        async with message:
+            assert (await queue.stat())["leased"] == 1
     await queue.put_many([b""] * 9)
     async with await queue.subscribe(3) as pushed:
         held = []
@@ -129,8 +130,7 @@ async def case_a_loop_keeps_the_order_of_key_batches(client: Client, name: str) 
     await queue.put_many([NewMessage(payload, key="k") for payload in "abc"])
     async for message in queue.consume(prefetch=9):
         seen += message.payload
-        if seen == b"ab":
-            await message.nack()
+        await (message.nack() if seen == b"ab" else message.ack())
         if len(seen) == 4:
             break
     assert seen == b"abbc"

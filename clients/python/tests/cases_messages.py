@@ -79,7 +79,7 @@ async def case_delay_and_time(client: Client, name: str) -> None:
 
 
 async def case_consume(client: Client, name: str) -> None:
-    """The loop acknowledges a message when it continues, and returns one at which it ends early."""
+    """The loop returns the message at which it ends early."""
     queue = await client.declare(name)
     await queue.put_many([b"1", b"2", b"3", b"4"])
     seen = []
@@ -88,10 +88,12 @@ async def case_consume(client: Client, name: str) -> None:
             seen.append(message.payload)
             if len(seen) == 2:
                 break
+            await message.ack()
     assert seen == [b"1", b"2"]
     again = []
     async for message in queue.consume(idle=0.2):
-        again.append((message.payload, message.deliveries))
+        async with message:
+            again.append((message.payload, message.deliveries))
     assert again == [(b"2", 2), (b"3", 1), (b"4", 1)]
     assert (await queue.stat())["messages"] == 0
 
@@ -110,13 +112,59 @@ async def case_consume_raises(client: Client, name: str) -> None:
     assert (await queue.stat())["messages"] == 0
 
 
+async def case_with_settles_a_message(client: Client, name: str) -> None:
+    """It acknowledges, reports an exception, and leaves a settled message as it is."""
+    queue = await client.declare(name, deliveries_max=1)
+    await queue.put_many(["done", "failed", "released"])
+    done, failed, released = await queue.take(3)
+    async with done:
+        pass
+    with pytest.raises(ZeroDivisionError):
+        async with failed:
+            failed.deliveries // 0
+    async with released:
+        await released.release()
+    stat = await queue.stat()
+    assert (stat["acks"], stat["ready"], stat["leased"]) == (1, 1, 0)
+    [letter] = await (await client.open(f"{name}.dead")).take()
+    assert letter.payload == b"failed"
+    assert b"ZeroDivisionError" in letter.headers["ringway-error"]
+
+
+async def case_with_after_the_lease(client: Client, name: str) -> None:
+    """A late acknowledgement raises, and a late failure does not hide the error of the work."""
+    queue = await client.declare(name)
+    await queue.put_many(["a", "b"])
+    late, failed = await queue.take(2, lease=0.01)
+    assert await queue.take(2, wait=20)
+    with pytest.raises(ringway.LeaseLost):
+        async with late:
+            pass
+    with pytest.raises(ZeroDivisionError):
+        async with failed:
+            failed.deliveries // 0
+
+
+async def case_consume_without_settling(client: Client, name: str) -> None:
+    """One message becomes a dead letter, and those that were fetched in advance return."""
+    queue = await client.declare(name)
+    await queue.put_many(["1", "2", "3"])
+    with pytest.raises(ringway.Unsettled, match="with message:"):
+        async for _ in queue.consume(prefetch=3, idle=0):
+            pass
+    left = await queue.take(3)
+    assert [(it.payload, it.deliveries) for it in left] == [(b"2", 1), (b"3", 1)]
+    [letter] = await (await client.open(f"{name}.dead")).take(3)
+    assert (letter.payload, b"with message:" in letter.headers["ringway-error"]) == (b"1", True)
+
+
 async def case_consume_extends(client: Client, name: str) -> None:
     """The body of the loop may take longer than the lease."""
     queue = await client.declare(name, lease=0.8)
     await queue.put(b"long")
     async for message in queue.consume(idle=0.1):
         await client.carrier.sleep(1.5)
-        assert not message.lost
+        await message.ack()
     stat = await queue.stat()
     assert (stat["acks"], stat["expired_leases"]) == (1, 0)
 

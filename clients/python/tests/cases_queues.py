@@ -55,7 +55,8 @@ async def case_groups(client: Client, name: str) -> None:
     assert await late.take() == []
     await late.resume()
     async for message in late.consume(idle=0.1):
-        assert message.payload == b"x"
+        async with message:
+            assert message.payload == b"x"
     groups = {group.name: group for group in await queue.groups()}
     assert set(groups) == {"default", "audit", "late"}
     assert groups["audit"].figures["acks"] == 1
@@ -71,7 +72,10 @@ async def case_bind_and_publish(client: Client, name: str) -> None:
     assert f"{name}.*.eu" in [binding.pattern for binding in await client.bindings()]
     assert await client.publish(f"{name}.new.eu", [b"x", b"y"]) == (1, 1, 0)
     assert await queue.unbind(f"{name}.*.eu")
-    assert await client.publish(f"{name}.new.eu", b"x") == (0, 0, 0)
+    with pytest.raises(ringway.PublishIncomplete, match="no queue is bound") as unheard:
+        await client.publish(f"{name}.new.eu", b"x", allow_partial=True)
+    assert (unheard.value.published, unheard.value.fate) == ((0, 0, 0), ringway.Fate.REFUSED)
+    assert await client.publish(f"{name}.new.eu", b"x", allow_unheard=True) == (0, 0, 0)
 
 
 async def case_move(client: Client, name: str) -> None:
@@ -107,9 +111,38 @@ async def case_spread(client: Client, name: str) -> None:
     [listed] = [listed for listed in await client.queues(name) if listed.name == name]
     assert listed.ready + (await queue.stat())["blocked"] == 20
     seen = 0
-    async for _ in queue.consume(idle=0.2, prefetch=5):
-        seen += 1
+    async for message in queue.consume(idle=0.2, prefetch=5):
+        async with message:
+            seen += 1
     assert seen == 20
+
+
+async def case_a_publish_that_a_queue_refuses(client: Client, name: str) -> None:
+    """The error says how many queues have stored it."""
+    full, paused = await client.declare(name, messages_max=1), await client.declare(f"{name}-2")
+    for queue in (full, paused):
+        await queue.bind(f"{name}.*")
+    assert await client.publish(f"{name}.x", b"1") == (2, 2, 0)
+    with pytest.raises(ringway.PublishIncomplete, match="1 of the 2 queues") as partial:
+        await client.publish(f"{name}.x", b"2", allow_unheard=True)
+    assert (partial.value.published, partial.value.fate) == ((2, 1, 1), ringway.Fate.UNKNOWN)
+    assert await client.publish(f"{name}.x", b"3", allow_partial=True) == (2, 1, 1)
+    await paused.pause("puts")
+    with pytest.raises(ringway.PublishIncomplete, match="0 stored them"):
+        await client.publish(f"{name}.x", b"4", allow_partial=True)
+
+
+async def case_keys_keep_their_order_in_a_new_spread_queue(client: Client, name: str) -> None:
+    """That holds for a queue that is spread later too."""
+    later = await client.declare(f"{name}-later")
+    await later.alter(spread=2)
+    for queue in (await client.declare(name, spread=2), later):
+        for number in range(40):
+            await queue.put(str(number), key="account-3")
+        for number in range(40):
+            [message] = await queue.take(10, wait=20) + await queue.take(10)
+            async with message:
+                assert int(message.payload) == number
 
 
 async def case_held(client: Client, name: str) -> None:

@@ -68,3 +68,9 @@ def client_fixture(address: str) -> Iterator[ringway.Client]:
     """A client of the shared server."""
     with ringway.connect(address) as client:
         yield client
+
+
+def finished(message: ringway.Message) -> bytes:
+    """Acknowledges a message, and returns its payload."""
+    with message:
+        return message.payload

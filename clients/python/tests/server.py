@@ -82,7 +82,8 @@ class Server:
     def start(self) -> None:
         """Waits until it serves."""
         command = [self.program, "serve", f"--port-file={self._port_file}", *self._flags]
-        self._process = subprocess.Popen(command)
+        # The flag --data overrides the variable.
+        self._process = subprocess.Popen(command, env={**os.environ, "RINGWAY_IN_MEMORY": "true"})
         self.pid = self._process.pid
         with ExitStack() as failure:
             failure.callback(self.stop)

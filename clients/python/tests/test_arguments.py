@@ -119,6 +119,8 @@ REFUSED: list[tuple[str, Callable[[Any, Any], Any]]] = [
     ("lease.*most", lambda client, queue: queue.take(lease=1e9)),
     ("timeout", lambda client, queue: queue.take(timeout=-1)),
     ("timeout", lambda client, queue: queue.stat() and client.ping(b"5")),
+    ("ttl is 0", lambda client, queue: queue.put(b"", ttl=0)),
+    ("ttl is 0", lambda client, queue: queue.put_many([ringway.NewMessage(ttl=0.0)])),
     ("prefetch", lambda client, queue: queue.consume(prefetch=0)),
     ("idle", lambda client, queue: queue.consume(idle=[])),
     ("credit", lambda client, queue: queue.subscribe("all")),

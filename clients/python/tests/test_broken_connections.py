@@ -102,7 +102,7 @@ def test_a_server_that_starts_again(tmp_path: Path, name: str) -> None:
         queue = client.declare(name, lease=7)
         audit = queue.group("audit")
         queue.put(b"before")
-        loop = iter(queue.consume())
+        loop = queue.consume()
         assert next(loop).payload == b"before"
     time.sleep(0.2)
     with serving(tmp_path, port=int(address.split(":")[1])):

@@ -68,8 +68,8 @@ def test_a_client_that_is_never_closed_leaves_no_task(address: str, name: str) -
         import asyncio, sys, ringway
 
         async def worker(queue):
-            async for _ in queue.consume():
-                pass
+            async for message in queue.consume():
+                await message.ack()
 
         async def main():
             queue = await ringway.aio.connect().declare(sys.argv[1])

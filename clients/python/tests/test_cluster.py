@@ -220,7 +220,7 @@ def test_calls_and_consumers_outlast_a_group_without_a_majority(tmp_path: Path) 
         redrive = threads.submit(results.redrive)
         served = next(queue for queue in queues if not lost <= hosts_with(queue.name))
         call(served)
-        assert client.publish("other", "news").matched == 0
+        assert client.publish("other", "news", allow_unheard=True).matched == 0
         with pytest.raises(ringway.Draining, match="no majority"):
             client.publish("absent", "news")
         served.put("job", headers={"ringway-reply-to": results.name})

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from operating import finished
 from server import Proxy, Server, freeze, serving, until
 
 import ringway
@@ -146,9 +147,7 @@ def test_a_loop_outlives_a_short_absence(tmp_path: Path) -> None:
         queue = client.declare("jobs")
         queue.put(b"before")
         found: list[bytes] = []
-        worker = threading.Thread(
-            target=lambda: found.extend(message.payload for message in queue.consume(idle=3))
-        )
+        worker = threading.Thread(target=lambda: found.extend(map(finished, queue.consume(idle=3))))
         worker.start()
         until(lambda: found)
     time.sleep(0.5)

@@ -57,7 +57,7 @@ def forge(chance: Random, client: ringway.Client, http: HTTPConnection, secret: 
         text = response.read()
         assert response.status in (200, 201, 400, 403), text
     elif route == "publish":
-        client.publish(name, message)
+        client.publish(name, message, allow_partial=True, allow_unheard=True)
     elif route == "batch":
         queue.put_many(["harmless", message])
     elif route == "upload":

@@ -404,7 +404,8 @@ def test_a_child_of_multiprocessing_sends_its_last_acknowledgement(
         import multiprocessing
 
         def consume():
-            for _ in (loop := queue.consume()):
+            for message in (loop := queue.consume()):
+                message.ack()
                 loop.stop()
 
         def outlast():

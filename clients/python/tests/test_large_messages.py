@@ -51,6 +51,7 @@ def test_streams_are_never_held_whole(address: str, name: str, tmp_path: Path) -
         for message in queue.consume(idle=1):
             for chunk in message.chunks():
                 found.update(chunk)
+            message.ack()
         _, peak = tracemalloc.get_traced_memory()
         tracemalloc.stop()
         assert found.digest() == expected

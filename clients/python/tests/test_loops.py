@@ -1,4 +1,4 @@
-"""Only finished work is acknowledged, however a worker's loop ends and continues."""
+"""Only the program acknowledges, however a worker's loop ends and continues."""
 
 from __future__ import annotations
 
@@ -10,10 +10,12 @@ import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
 import pytest
+from operating import finished
 from server import until
 
 import ringway
@@ -73,6 +75,7 @@ def test_a_loop_that_goes_on_after_an_exception(
             try:
                 for message in wrap(loop):
                     work(message)
+                    message.ack()
                 break
             except Failed:
                 pass
@@ -80,47 +83,76 @@ def test_a_loop_that_goes_on_after_an_exception(
         assert figures(queue) == (3, 0, 0)
 
 
-@pytest.mark.parametrize("wrap", list(WRAPPERS.values())[1:], ids=list(WRAPPERS)[1:])
-def test_a_wrapper_that_is_not_resumed(
+@pytest.mark.parametrize("wrap", WRAPPERS.values(), ids=WRAPPERS)
+def test_an_iterator_that_is_entered_again_after_an_exception(
     address: str, name: str, wrap: Callable[[Any], Iterator[Any]]
 ) -> None:
-    """A program that passes an iterator on and does not continue it needs no ack()."""
     with ringway.connect(address) as client:
-        queue = client.declare(name)
+        queue, work = client.declare(name, backoff=0.001), Work()
         queue.put_many(JOBS)
-
-        def run(messages: Iterator[Any]) -> list[bytes]:
-            payloads = []
-            for message in messages:
-                payloads.append(message.payload)
-            return payloads
-
-        assert run(wrap(queue.consume(idle=0.3))) == JOBS
+        messages = iter(wrap(queue.consume()))
+        while len(work.done) < len(JOBS):
+            with suppress(Failed):
+                for message in messages:
+                    with message:
+                        work(message)
+                    break
+        assert sorted(work.done) == JOBS
         assert figures(queue) == (3, 0, 0)
 
 
 @pytest.mark.parametrize(
     "run",
     [
-        lambda loop: sorted(message.payload for message in loop),
-        lambda loop: [*(message.payload for message in loop)],
-        lambda loop: [message.payload for message in loop],
-        lambda loop: list({message.payload: 1 for message in loop}),
-        lambda loop: list(map(lambda message: message.payload, loop)),
-        lambda loop: b" ".join(message.payload for message in yielded(loop)).split(),
+        lambda loop, threads: list(loop),
+        lambda loop, threads: [message.payload for message in yielded(loop)],
+        lambda loop, threads: [threads.submit(len, message.payload) for message in loop],
+        lambda loop, threads: list(threads.map(repr, loop)),
+        lambda loop, threads: list(itertools.pairwise(loop)),
     ],
 )
-@pytest.mark.parametrize("is_kept", [False, True])
-def test_loops_within_an_expression(
-    address: str, name: str, run: Callable[[Any], list[bytes]], is_kept: bool
+def test_a_program_that_settles_nothing_loses_nothing(
+    address: str, name: str, run: Callable[[Any, ThreadPoolExecutor], object]
 ) -> None:
-    with ringway.connect(address) as client:
+    with ringway.connect(address) as client, ThreadPoolExecutor(2) as threads:
         queue = client.declare(name)
         queue.put_many(JOBS)
-        loop = queue.consume(idle=0.3)
-        for _ in range(2):
-            assert run(loop if is_kept else queue.consume(idle=0.3)) in (JOBS, [])
-        assert figures(queue) == (3, 0, 0)
+        with pytest.raises(ringway.Unsettled, match="add the line `with message:`"):
+            run(queue.consume(idle=0.3, prefetch=2), threads)
+        assert figures(queue) == (0, 2, 0)
+        assert [it.payload for it in client.open(f"{name}.dead").browse()] == JOBS[:1]
+
+
+@pytest.mark.usefixtures("interrupts")
+def test_an_interrupted_block_returns_its_message(address: str, name: str) -> None:
+    with ringway.connect(address) as client:
+        (queue := client.declare(name)).put("job")
+        with pytest.raises(KeyboardInterrupt), queue.take()[0]:
+            raise KeyboardInterrupt
+        assert figures(queue) == (0, 1, 0)
+
+
+def test_a_block_that_catches_the_refusal_of_its_result_returns_its_message(
+    address: str, name: str
+) -> None:
+    with ringway.connect(address) as client:
+        (queue := client.declare(name)).put("job")
+        (results := client.declare(f"{name}-results")).pause("puts")
+        with queue.take()[0] as message, pytest.raises(ringway.Paused):
+            message.transfer(results, "result")
+        assert figures(queue) == (0, 1, 0)
+
+
+def test_work_returns_when_it_is_idle(address: str, name: str) -> None:
+    """It fails if it has no queue."""
+    with ringway.connect(address) as client:
+        queue, done = client.declare(name), []
+        queue.put_many(JOBS)
+        queue.work(lambda job: done.append(job.payload), 2, idle=2)
+        assert (sorted(done), figures(queue)) == (JOBS, (3, 0, 0))
+        client.open(name).delete()
+        with pytest.raises(ringway.DeadlineExceeded, match="cannot reach its queue"):
+            queue.work(print, idle=0)
 
 
 def test_messages_fetched_by_hand_are_settled_by_hand(address: str, name: str) -> None:
@@ -216,7 +248,7 @@ def test_threads_share_a_loop(address: str, name: str) -> None:
         thread = threading.Thread(target=work)
         thread.start()
         slow.wait(10)
-        assert [message.payload for message in loop] == [b"fast"]
+        assert list(map(finished, loop)) == [b"fast"]
         assert figures(queue) == (1, 0, 1)
         is_over.set()
         thread.join()
@@ -243,6 +275,7 @@ def test_loops_that_wait_get_what_another_has_fetched(
                         have_all.set()
                         loop.stop()
                     await have_all.wait()
+                    await message.ack()
 
             await asyncio.wait_for(asyncio.gather(*(work() for _ in range(4))), 60)
             assert await figures_async(queue) == (4, 0, 0)
@@ -258,8 +291,9 @@ def test_stop_from_a_signal_finishes_the_message_in_hand(address: str, name: str
         signal.signal(signal.SIGINT, lambda *_: loop.stop())
         done = []
         for message in loop:
-            signal.raise_signal(signal.SIGINT)
-            done.append(message.payload)
+            with message:
+                signal.raise_signal(signal.SIGINT)
+                done.append(message.payload)
         assert done == [b"1"]
         assert figures(queue) == (1, 2, 0)
 
@@ -294,10 +328,11 @@ def test_closing_ends_a_loop_that_waits_but_not_a_later_one(address: str, name: 
 def test_a_message_of_a_deleted_queue_is_not_said_to_come_again(
     address: str, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with ringway.connect(address) as client, pytest.raises(ringway.NoSuchQueue):
+    with ringway.connect(address) as client:
         (queue := client.declare(name)).put("job")
         for _ in queue.consume():
             queue.delete()
+            break
     assert "was not settled and is gone with its queue" in caplog.text
 
 
@@ -349,6 +384,7 @@ def test_with_asyncio(address: str, name: str, wrap: Callable[[Any], Any]) -> No
                 try:
                     async for message in wrap(loop):
                         work(message)
+                        await message.ack()
                     break
                 except Failed:
                     await asyncio.sleep(0.01)
@@ -395,17 +431,3 @@ def test_a_blocking_client_is_closed_inside_a_coroutine(address: str) -> None:
 
     with pytest.raises(ringway.ClientClosed):
         asyncio.run(use()).ping()
-
-
-def test_an_iterator_that_is_entered_again_after_an_exception(address: str, name: str) -> None:
-    with ringway.connect(address) as client:
-        queue, work = client.declare(name, lease=30), Work()
-        queue.put_many(JOBS)
-        messages = iter(queue.consume(idle=0.3))
-        while True:
-            with suppress(Failed):
-                for message in messages:
-                    work(message)
-                break
-        assert sorted(work.done) == JOBS
-        assert figures(queue) == (3, 0, 0)

@@ -271,7 +271,7 @@ def test_restored_options_remove_no_message(
     flags = [f"--data={tmp_path / 'data'}"] * has_data
     with Server(tmp_path, *flags) as server, ringway.connect(server.address) as client:
         jobs = client.declare("jobs", messages_max=2, when_full="drop-oldest", ttl=0.2, lease=9)
-        server.ask("queue", "rm", "jobs")
+        server.ask("queue", "rm", "jobs", "--yes")
         server.restart()
         with ringway.connect(server.address) as other:
             other.declare("jobs").put_many(["job"] * 5)
@@ -366,7 +366,7 @@ def test_the_successor_of_a_deleted_queue_keeps_its_own_setup(
             successor.put("kept")
             server.restart()
             if first_call == "publish":
-                assert client.publish("orders", "news").matched == 0
+                assert client.publish("orders", "news", allow_unheard=True).matched == 0
             jobs.put("new")
             assert [it.payload for it in successor.take(9)] == [b"kept", b"new"]
             assert [group.name for group in successor.groups()] == ["default", "billing"]
@@ -393,7 +393,7 @@ def test_a_restart_does_not_restore_a_queue_whose_deletion_was_seen(
         with ringway.connect(server.address) as other:
             fresh = other.declare("jobs")
             jobs.put("new")
-            assert client.publish("orders", "news").matched == 0
+            assert client.publish("orders", "news", allow_unheard=True).matched == 0
             assert [it.payload for it in fresh.take(9)] == [b"new"]
             assert [group.name for group in fresh.groups()] == ["default"]
 

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from operating import finished
 from server import PROGRAM, serving
 
 import ringway
@@ -37,7 +38,7 @@ def test_messages_pass_in_both_directions(files: Path, address: str) -> None:
         jobs = client.declare("jobs")
         for _ in range(10):
             jobs.put_many([b"x" * 50_000] * 20)
-        assert sum(len(message.payload) for message in jobs.consume(idle=0.1)) == 10_000_000
+        assert sum(map(len, map(finished, jobs.consume(idle=0.1)))) == 10_000_000
 
 
 def test_a_context_and_a_token_file_are_taken(files: Path, address: str) -> None:

@@ -4,12 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringway_protocol::reply::Published;
 use ringway_protocol::{Code, Rejection};
 
 use crate::wire::certificates::is_half_renewed;
 
 /// Why a request has no result.
 #[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     /// No connection could be made to the address.
     #[error("cannot connect to {address}: {source}")]
@@ -66,6 +68,13 @@ pub enum Error {
         /// Its last error.
         error: String,
     },
+    /// No queue is bound to the name of a publish, so nothing was stored.
+    #[error("no queue is bound to the name, so nothing was stored")]
+    Unheard,
+    /// Bound queues have refused a publish, for example because they are full or paused. The other
+    /// ones have stored it, and would store a repeat again.
+    #[error("of {} bound queues, {} refused and {} stored it", .0.matched, .0.refused, .0.stored)]
+    PublishRefused(Published),
     /// The server read the request and did not carry it out.
     #[error("{sentence} (code {}: {})", *code as u16, code.remedy())]
     Refused {
@@ -113,6 +122,7 @@ impl Error {
             Error::Goodbye { .. } => true,
             Error::Connect { .. } | Error::NotRingway { .. } | Error::NoGreeting { .. } => false,
             Error::Refused { .. } | Error::Invalid(_) => false,
+            Error::Unheard | Error::PublishRefused(_) => false,
             Error::Unusable(_) | Error::Source(_) | Error::JobFailed { .. } => false,
         }
     }
@@ -123,6 +133,7 @@ impl Error {
             Error::Refused { code, .. } => code.closes(),
             Error::Invalid(_) | Error::Source(_) | Error::JobFailed { .. } => false,
             Error::NoAnswer { .. } | Error::Timeout { .. } => false,
+            Error::Unheard | Error::PublishRefused(_) => false,
             _ => true,
         }
     }

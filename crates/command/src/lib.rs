@@ -1,6 +1,7 @@
 //! What Ringway's programs have in common, so that they fail, print and log alike: `ringway`, and
 //! `ringway-bridge` outside this workspace.
 
+pub mod confirm;
 pub mod connect;
 pub mod failure;
 pub mod logging;

@@ -19,6 +19,8 @@ pub struct Front {
     proxies: Vec<IpNet>,
     pub(crate) url: Option<PublicUrl>,
     pub(crate) account: String,
+    /// Whether SQS accepts encryption and policies although they have no effect.
+    pub accepts_unenforced: bool,
     /// Milliseconds for which a connection of HTTP/1 may be idle between two requests.
     pub idle_ms: u64,
     /// The same before the first request of any connection.
@@ -37,7 +39,14 @@ pub(crate) struct PublicUrl {
 impl Default for Front {
     fn default() -> Self {
         let account = ACCOUNT.to_owned();
-        Self { proxies: Vec::new(), url: None, account, idle_ms: IDLE_MS, unused_ms: 0 }
+        Self {
+            proxies: Vec::new(),
+            url: None,
+            account,
+            accepts_unenforced: false,
+            idle_ms: IDLE_MS,
+            unused_ms: 0,
+        }
     }
 }
 

@@ -199,6 +199,14 @@ impl QueueOption {
         OPTIONS.iter().find(|option| option.name == name)
     }
 
+    /// Like [`QueueOption::named`], with a sentence for an unknown name.
+    pub fn find(name: &str) -> Result<&'static Self, String> {
+        Self::named(name).ok_or_else(|| {
+            let names = Vec::from_iter(OPTIONS.iter().map(|it| it.name)).join(", ");
+            format!("'{name:.100}' is unknown: the options are {names}")
+        })
+    }
+
     /// Returns true if it is one of the [`Features`].
     pub fn is_feature(&self) -> bool {
         self.part == "features"
@@ -247,10 +255,7 @@ impl Definition {
     /// Returns the definition with the values of a patch, or says what is wrong with them.
     pub fn patched(mut self, patch: &Patch) -> Result<Self, String> {
         for (name, value) in patch.iter() {
-            let option = QueueOption::named(name).ok_or_else(|| {
-                let names = Vec::from_iter(OPTIONS.iter().map(|it| it.name)).join(", ");
-                format!("'{name:.100}' is unknown: the options are {names}")
-            })?;
+            let option = QueueOption::find(name)?;
             (option.set)(&mut self, value).ok_or_else(|| option.unfit(value))?;
         }
         // These limits end together with the options that they limit.

@@ -4,6 +4,7 @@
 //! changes are planned first, so a mistake in the file changes nothing.
 
 mod export;
+mod options;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,7 @@ use crate::{Administered, ITEM_BYTES, Server, control, queues_with, workflow};
 const DEFAULT_GROUP: &str = "default";
 
 /// The memory that a parsed file and its changes need for each of its bytes.
-const PARSED_PER_BYTE: usize = 32;
+const PARSED_PER_BYTE: usize = 48;
 
 /// The patterns of some queues.
 type Bindings = BTreeMap<QueueId, BTreeSet<String>>;
@@ -45,6 +46,7 @@ struct Queue {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     bindings: BTreeSet<String>,
     workflow: Option<String>,
+    #[serde(deserialize_with = "options::deserialize")]
     options: Patch,
     groups: BTreeMap<String, Group>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -108,10 +110,11 @@ enum Step {
 pub async fn plan<S: Server>(server: &S, text: &str) -> Result<Vec<Change>, S::Error> {
     let wrong = |sentence| S::refusal(Code::InvalidOption, sentence);
     server.hold(PARSED_PER_BYTE * text.len())?;
-    let file: File = toml::from_str(text).map_err(|why| {
-        let before = why.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        wrong(format!("line {}: {}", 1 + before.matches('\n').count(), why.message()))
-    })?;
+    let file: File =
+        ringway_values::file::read(&options::quote_large_numbers(text)).map_err(wrong)?;
+    if file.queues.is_empty() {
+        return Err(wrong("the file defines no queue: it needs a line like [queues.NAME]".into()));
+    }
     let has_bindings = file.queues.values().any(|queue| !queue.bindings.is_empty());
     let existing = queues_with(server, "", |name| file.queues.contains_key(name)).await?;
     let mut bindings = match has_bindings {

@@ -49,6 +49,8 @@ mod worker;
 use std::ffi::OsString;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -327,11 +329,13 @@ async fn work(arguments: WorkArguments) -> Outcome {
     Ok(())
 }
 
-/// Finds a queue. With `creates`, it creates a missing one if the user may do that.
+/// Finds a queue. With `creates`, it creates a missing one if the user may do that, but only until
+/// it has found the queue once: a queue that was deleted must not return without its options.
 fn finder(client: Client, creates: bool) -> Finder {
-    let find = move |client: Client, name: String| async move {
-        match client.open(&name).await {
-            Err(error) if error.code() == Some(Code::NoSuchQueue) && creates => {
+    let creates = Arc::new(AtomicBool::new(creates));
+    let find = move |client: Client, creates: Arc<AtomicBool>, name: String| async move {
+        let found = match client.open(&name).await {
+            Err(error) if error.code() == Some(Code::NoSuchQueue) && creates.load(Relaxed) => {
                 match client.declare_new(&name, None).await {
                     Err(refusal) if refusal.code() == Some(Code::Forbidden) => Err(error),
                     Ok((queue, true)) => {
@@ -342,9 +346,10 @@ fn finder(client: Client, creates: bool) -> Finder {
                 }
             }
             opened => opened,
-        }
+        };
+        found.inspect(|_| creates.store(false, Relaxed))
     };
-    Arc::new(move |name| Box::pin(find(client.clone(), name)))
+    Arc::new(move |name| Box::pin(find(client.clone(), Arc::clone(&creates), name)))
 }
 
 /// Connects, and tries again for as long as the server is away.

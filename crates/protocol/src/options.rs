@@ -164,7 +164,7 @@ impl Default for QueueOptions {
             keep_bytes: 0,
             idle_ms: 0,
             spread: 0,
-            spread_order: SpreadOrder::Relaxed,
+            spread_order: SpreadOrder::PerKey,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use clap::Args;
+use ringway_client::{Error, Published};
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::output::print_rows;
 use ringway_command::text::several;
@@ -35,7 +36,7 @@ Examples:
   ringway queue publish orders.eu.paid - < lines --header source=import
   ringway queue publish alerts 'disk full' --priority 7
 
-Code 1 if any queue that is bound to the name refused; the others have the messages.";
+Code 1 if no queue is bound to the name, or if any refused; the others have the messages then.";
 
 /// The arguments of `ringway queue bind` and `unbind`.
 #[derive(Args)]
@@ -66,6 +67,14 @@ pub struct PublishArguments {
 
     #[command(flatten)]
     message: MessageArguments,
+
+    /// Succeed although some of the bound queues refuse the messages
+    #[arg(long)]
+    allow_partial: bool,
+
+    /// Succeed although no queue stores the messages
+    #[arg(long)]
+    allow_unheard: bool,
 }
 
 pub fn bind(session: &mut Session, arguments: &BindArguments) -> Outcome {
@@ -114,7 +123,11 @@ pub fn list(session: &mut Session, arguments: &BindingsArguments) -> Outcome {
 pub fn publish(session: &mut Session, arguments: &PublishArguments) -> Outcome {
     let name = &arguments.name;
     let batch = Together::read(&arguments.input, &arguments.message)?;
-    let published = session.client.publish(name, &batch).map_err(failure)?;
+    let published = match session.client.publish(name, &batch) {
+        Ok(published) | Err(Error::PublishRefused(published)) => published,
+        Err(Error::Unheard) => Published::default(),
+        Err(error) => return Err(failure(error)),
+    };
     let document = json!({
         "name": name,
         "messages": batch.count(),
@@ -123,18 +136,18 @@ pub fn publish(session: &mut Session, arguments: &PublishArguments) -> Outcome {
         "refused": published.refused,
         "acknowledged": published.level.as_str(),
     });
-    let sentence = match published.matched {
+    let Published { matched, stored, refused, .. } = published;
+    let sentence = match matched {
         0 => format!("no queue is bound to {name}"),
-        matched => {
-            format!("published to {} of {}", published.stored, several(matched.into(), "queue"))
-        }
+        _ => format!("published to {stored} of {}", several(matched.into(), "queue")),
     };
-    session.answer(&document, &sentence)?;
-    if published.refused > 0 {
-        return Err(Failure::failed(
-            format!("{} refused", several(published.refused.into(), "queue")),
-            "full or paused: see `ringway queue stat` of each",
-        ));
+    let remedy = match matched {
+        0 => "bind one with `ringway queue bind`, or add --allow-unheard",
+        _ => "the others refused: see with `ringway queue stat` whether they are full or paused",
+    };
+    if refused > 0 && !arguments.allow_partial || stored == 0 && !arguments.allow_unheard {
+        session.json.then(|| session.document(&document)).transpose()?;
+        return Err(Failure::failed(sentence, remedy));
     }
-    Ok(())
+    session.answer(&document, &sentence)
 }

@@ -16,7 +16,7 @@ Examples:
   ringway queue declare payments --dedup 1h       a put that is repeated is stored once
   ringway queue declare events --keep 7d --keep-bytes 512MiB    done messages can be replayed
   ringway queue declare ring --messages-max 1000 --when-full drop-oldest
-  ringway queue declare big --spread 4 --spread-order per-key
+  ringway queue declare big --spread 4
   ringway queue declare jobs --lease 2m --update  also if the queue has another lease
   ringway queue declare metrics --level written   faster; a power failure may lose a second
   ringway queue declare api --rate 10/s --concurrency 20 --tenant-concurrency 2 --track 1d

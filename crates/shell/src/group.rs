@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand};
 use ringway_client::{GroupFlags, ListedGroup, Start};
+use ringway_command::confirm::confirm;
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::output::print_rows;
 use ringway_command::units::count;
@@ -42,7 +43,7 @@ enum Verb {
     Alter(AlterArguments),
     /// Remove a group; what only it still needed goes
     #[command(visible_alias = "rm")]
-    Delete(NameArguments),
+    Delete(DeleteArguments),
     /// List the groups of a queue with their figures
     Ls(ListArguments),
 }
@@ -69,6 +70,17 @@ struct AlterArguments {
 
     #[command(flatten)]
     flags: FlagArguments,
+}
+
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+struct DeleteArguments {
+    #[command(flatten)]
+    names: NameArguments,
+
+    /// Do not ask first
+    #[arg(long)]
+    yes: bool,
 }
 
 #[derive(Args)]
@@ -171,14 +183,16 @@ fn alter(session: &mut Session, arguments: &AlterArguments) -> Outcome {
     session.answer(&document, &format!("group {group} of {queue} is {words} now"))
 }
 
-fn delete(session: &mut Session, arguments: &NameArguments) -> Outcome {
-    let NameArguments { queue, group } = arguments;
+fn delete(session: &mut Session, arguments: &DeleteArguments) -> Outcome {
+    let DeleteArguments { names: NameArguments { queue, group }, yes } = arguments;
     let id = session.open(queue)?;
     // A user who may delete the group need not be allowed to list it.
     let groups = session.client.groups(id).unwrap_or_default();
     let unfinished: u64 = (groups.iter().filter(|listed| listed.name == *group))
         .flat_map(|it| ["ready", "leased", "blocked", "delayed"].map(|n| it.figures.get(0, n)))
         .sum();
+    let messages = if groups.is_empty() { "its messages".into() } else { counted(unfinished) };
+    confirm(&format!("Remove the group {group} of {queue}, with {messages}?"), *yes)?;
     session.client.delete_group(id, group).map_err(failure)?;
     let document = json!({ "queue": queue, "group": group, "deleted": true });
     let mut sentence = format!("group {group} of {queue} removed");

@@ -50,7 +50,7 @@ Examples:
   ringway queue put jobs first second
   seq 1000 | ringway queue put jobs
   ringway queue take jobs --count 10 --ack
-  ringway queue subscribe jobs             prints what comes, until Ctrl-C
+  ringway queue subscribe jobs --ack       prints what comes, until Ctrl-C
   ringway queue take jobs --json           shows ids, deliveries and the lease
   ringway queue ack jobs 4294967296 0-9    settles messages 0 to 9 of that lease
   ringway queue redrive jobs               brings back what was delivered too often
@@ -108,7 +108,7 @@ verbs! {
     Put(put::PutArguments) => put::run;
     /// Take messages under a lease, or acknowledge them once they are printed
     Take(take::TakeArguments) => take::run;
-    /// Print and acknowledge messages as they come, until Ctrl-C
+    /// Print messages as they come, until Ctrl-C; with --ack, acknowledge them
     Subscribe(subscribe::SubscribeArguments) => subscribe::run;
     /// Acknowledge messages of a lease: they are done
     #[command(after_help = settle::ACK_EXAMPLES)]
@@ -156,8 +156,8 @@ verbs! {
     /// Drop every ready message, and with --all the delayed and scheduled ones too
     Purge(show::PurgeArguments) => show::purge;
     /// Remove a queue and all its messages
-    #[command(visible_alias = "delete", after_help = show::REMOVE_EXAMPLES)]
-    Rm(NameArguments) => show::remove;
+    #[command(visible_alias = "delete")]
+    Rm(show::RemoveArguments) => show::remove;
 }
 
 /// The arguments of commands that need nothing but a queue.

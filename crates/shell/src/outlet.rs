@@ -61,6 +61,7 @@ pub struct Outlet {
     client: Client,
     /// Is raised when the command is told to end.
     stop: Arc<AtomicBool>,
+    acknowledges: bool,
     is_pipe: bool,
     /// Whether the reader has begun, or is sure to begin.
     is_read: bool,
@@ -95,12 +96,13 @@ impl Progress<'_> {
 }
 
 impl Outlet {
-    pub fn new(client: &Client, stop: Arc<AtomicBool>) -> Self {
+    pub fn new(client: &Client, stop: Arc<AtomicBool>, acknowledges: bool) -> Self {
         end_soon_after(Arc::clone(&stop));
         let kind = fstat(io::stdout()).map(|stat| FileType::from_raw_mode(stat.st_mode));
         Self {
             client: client.clone(),
             stop,
+            acknowledges,
             is_pipe: kind == Ok(FileType::Fifo),
             is_read: false,
             is_stalled: false,
@@ -131,7 +133,7 @@ impl Outlet {
     }
 
     fn waits(&self) -> bool {
-        self.is_pipe && !self.is_stalled
+        self.acknowledges && self.is_pipe && !self.is_stalled
     }
 
     /// Prints the first `count` messages with `write`, and acknowledges those that have arrived.
@@ -155,7 +157,7 @@ impl Outlet {
             self.back += u64::from(give_back(&self.client, taken, progress.arrived));
         }
         self.acknowledge(&mut progress)?;
-        if printed.is_err() && self.printed > 0 && self.is_closed() {
+        if self.acknowledges && printed.is_err() && self.printed > 0 && self.is_closed() {
             let count = counted(self.printed);
             ringway_command::remark!("the output has ended; acknowledged before that: {count}");
         }
@@ -235,7 +237,7 @@ impl Outlet {
     fn acknowledge(&self, progress: &mut Progress<'_>) -> Result<(), Cut> {
         let first = std::mem::replace(&mut progress.acknowledged, progress.arrived);
         let range = Range { first, count: progress.arrived - first };
-        if range.count == 0 {
+        if range.count == 0 || !self.acknowledges {
             return Ok(());
         }
         let is_late = progress.extended.elapsed() >= progress.lease();

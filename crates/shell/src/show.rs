@@ -1,12 +1,15 @@
 //! `ringway queue ls`, `purge` and `rm`: what there is, and getting rid of it.
 
 use clap::Args;
-use ringway_client::{BrowseOptions, Client, Error, GroupId, Listed, MessageState, QueueId};
+use ringway_client::{
+    BrowseOptions, Client, Error, GroupId, Listed, ListedGroup, MessageState, QueueId,
+};
+use ringway_command::confirm::confirm;
 use ringway_command::failure::Outcome;
 use ringway_command::output::print_rows;
 use serde_json::{Value, json};
 
-use super::{NameArguments, Session, counted, failure};
+use super::{Session, counted, failure};
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -26,14 +29,16 @@ Messages that wait for their time, a retry or their key are in neither column. \
 const PURGE_EXAMPLES: &str = "\
 Examples:
   ringway queue purge jobs           leased messages stay with their leases
-  ringway queue purge jobs --all     also those that wait for a retry or for their time";
+  ringway queue purge jobs --all     also those that wait for a retry or for their time
+  ringway queue purge jobs --yes     without a question, as a script needs it";
 
 /// Messages that `purge --all` lists and removes at once.
 const PURGED_TOGETHER: usize = 1_024;
 
-pub const REMOVE_EXAMPLES: &str = "\
+const REMOVE_EXAMPLES: &str = "\
 Examples:
   ringway queue rm jobs              with its messages, groups and bindings
+  ringway queue rm jobs --yes        without a question, as a script needs it
   ringway queue rm jobs.dead         its dead letters, which are a queue of their own
   ringway queue remove jobs 17       removes one message instead";
 
@@ -70,16 +75,52 @@ pub struct PurgeArguments {
     /// Also drop the messages that wait for a retry, and the scheduled ones
     #[arg(long)]
     all: bool,
+    /// Do not ask first
+    #[arg(long)]
+    yes: bool,
 }
 
-pub fn purge(session: &mut Session, PurgeArguments { name, all }: &PurgeArguments) -> Outcome {
+#[derive(Args)]
+#[command(after_help = REMOVE_EXAMPLES)]
+pub struct RemoveArguments {
+    /// Name of the queue
+    name: String,
+    /// Do not ask first
+    #[arg(long)]
+    yes: bool,
+}
+
+pub fn purge(session: &mut Session, PurgeArguments { name, all, yes }: &PurgeArguments) -> Outcome {
     let queue = session.open(name)?;
+    if !yes {
+        let states = ["ready", "blocked", "delayed", "scheduled"];
+        let messages = contents(session, queue, &states[..if *all { 4 } else { 2 }]);
+        confirm(&format!("Drop {messages} of {name} for good?"), false)?;
+    }
     let waiting = if *all { remove_waiting(&session.client, queue) } else { Ok(0) };
     let removed = waiting.map_err(failure)? + session.client.purge(queue).map_err(failure)?;
     report_removed(session, name, removed, "purged from")?;
     let remedy = if *all { "repeat the command" } else { "--all drops these too" };
     remark_later(session, queue, name, remedy);
     Ok(())
+}
+
+/// Describes the messages in these states, for each group if there are several. A user who may
+/// destroy them need not be allowed to count them.
+fn contents(session: &Session, queue: QueueId, states: &[&str]) -> String {
+    let (Ok(groups), Ok(whole)) = (session.client.groups(queue), session.client.stat_queue(queue))
+    else {
+        return "the messages".into();
+    };
+    let of_group = |group: &ListedGroup| {
+        let count = |state: &&str| match *state {
+            "scheduled" => whole.sum(state),
+            _ => group.figures.get(0, state),
+        };
+        let messages = counted(states.iter().map(count).sum());
+        if groups.len() > 1 { format!("{messages} for {}", group.name) } else { messages }
+    };
+    Vec::from_iter(groups.iter().map(of_group)).join(", ")
 }
 
 /// Says that a command has left the delayed and scheduled messages of a queue.
@@ -110,8 +151,13 @@ fn remove_waiting(client: &Client, queue: QueueId) -> Result<u64, Error> {
     Ok(removed)
 }
 
-pub fn remove(session: &mut Session, arguments: &NameArguments) -> Outcome {
+pub fn remove(session: &mut Session, arguments: &RemoveArguments) -> Outcome {
     let queue = session.open(&arguments.name)?;
+    if !arguments.yes {
+        let states = ["ready", "blocked", "delayed", "scheduled", "leased"];
+        let (name, messages) = (&arguments.name, contents(session, queue, &states));
+        confirm(&format!("Remove {name} with its settings, and {messages}?"), false)?;
+    }
     let target = session.client.controls(queue).ok().and_then(|it| it.dead_letters);
     let removed = session.client.delete(queue).map_err(failure)?;
     report_removed(session, &arguments.name, removed, "removed with")?;

@@ -1,6 +1,7 @@
-//! `ringway queue subscribe`: prints what comes and acknowledges it, until it is told to stop.
+//! `ringway queue subscribe`: prints what comes, until it is told to stop.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -23,13 +24,14 @@ const CREDIT: u32 = 1024;
 
 const EXAMPLES: &str = "\
 Examples:
-  ringway queue subscribe jobs                      prints and acknowledges, until Ctrl-C
-  ringway queue subscribe jobs --count 100          ends after a hundred
-  ringway queue subscribe jobs --wait 5s            ends when nothing came for five seconds
-  ringway queue subscribe jobs --rate 10            at most ten a second
+  ringway queue subscribe jobs --ack                prints and acknowledges, until Ctrl-C
+  ringway queue subscribe jobs --count 10           prints ten, which stay in the queue
+  ringway queue subscribe jobs --ack --wait 5s      ends when nothing came for five seconds
+  ringway queue subscribe jobs --ack --rate 10      at most ten a second
   ringway queue subscribe jobs --group audit --json a document a line
 
-A message is acknowledged when it is printed, or when the reader of a pipe has read it: \
+Without --ack it keeps the printed messages leased, up to --credit, and returns them when it ends. \
+With --ack a message is acknowledged when it is printed, or when the reader of a pipe has read it: \
 `| head -3` takes three. A reader that fails loses what it has read and not done; `ringway work` \
 acknowledges after the work. docs/rules.md#pipes has the other limits.
 
@@ -42,6 +44,10 @@ With --json it is a document a message, or one error.";
 pub struct SubscribeArguments {
     /// Name of the queue
     name: String,
+
+    /// Acknowledge each message when it is printed
+    #[arg(long)]
+    ack: bool,
 
     /// End after so many messages
     #[arg(long, value_name = "N", value_parser = count_within::<u64>(1..=u64::MAX))]
@@ -69,7 +75,7 @@ pub struct SubscribeArguments {
         value_parser = count_within::<u32>(1..=4096))]
     batch: u32,
 
-    /// How long the lease of a delivery lasts [default: what the queue was declared with]
+    /// How long the lease of a delivery lasts [default: that of the queue with --ack, else 12h]
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true,
         value_parser = Span::within(0, LEASE_MS_MAX.into()))]
     lease: Option<Span>,
@@ -92,21 +98,27 @@ pub fn run(session: &mut Session, arguments: &SubscribeArguments) -> Outcome {
     })?;
     // No more is asked for than will be printed, so that nothing is delivered in vain.
     let most = arguments.count.map_or(u32::MAX, |count| u32::try_from(count).unwrap_or(u32::MAX));
+    // Leases that end again and again would turn the printed messages into dead letters.
+    let lease = Duration::from_millis(if arguments.ack { 0 } else { LEASE_MS_MAX.into() });
     let options = SubscribeOptions {
         group,
         messages: arguments.credit.min(most),
         bytes: arguments.credit_bytes.map_or(0, |size| u32::try_from(size.0).unwrap_or(u32::MAX)),
         batch_max: arguments.batch.min(most),
-        lease: arguments.lease.map_or(Duration::ZERO, |lease| lease.0),
+        lease: arguments.lease.map_or(lease, |lease| lease.0),
         rate: arguments.rate,
     };
     let Session { client, json, documented } = session;
     let json = *json;
-    let mut outlet = Outlet::new(client, stop);
+    let mut outlet = Outlet::new(client, stop, arguments.ack);
+    if !arguments.ack {
+        let credit = counted(options.messages.into());
+        ringway_command::remark!("without --ack, this prints at most {credit}, and returns them");
+    }
     let credit = options.messages.min(outlet.credit());
     let first = SubscribeOptions { messages: credit, ..options };
     let subscription = client.subscribe(queue, &first).map_err(failure)?;
-    let mut source = Source { subscription, options, credit };
+    let mut source = Source { subscription, options, credit, held: VecDeque::new() };
     let outcome = print_all(&mut source, &mut outlet, (arguments, json), documented);
     let ended = source.end();
     outcome?;
@@ -130,9 +142,17 @@ struct Source {
     subscription: Subscription,
     options: SubscribeOptions,
     credit: u32,
+    /// The deliveries that were printed and not acknowledged.
+    held: VecDeque<Taken>,
 }
 
 impl Source {
+    /// Keeps a delivery until the end. Beyond the credit, earlier ones have left their leases.
+    fn hold(&mut self, taken: Taken) {
+        self.held.push_back(taken);
+        self.held.drain(..self.held.len().saturating_sub(self.options.messages as usize));
+    }
+
     fn set_credit(&mut self, wanted: u32) {
         let credit = wanted.min(self.options.messages);
         if std::mem::replace(&mut self.credit, credit) != credit {
@@ -155,7 +175,10 @@ impl Source {
 
     /// Unsubscribes, and returns how many messages went back.
     fn end(mut self) -> Result<u64, Error> {
-        Ok(self.release() + self.subscription.unsubscribe()?)
+        let released = self.release();
+        let held = self.held.iter().map(|it| give_back(self.subscription.client(), it, 0));
+        let returned: u64 = held.map(u64::from).sum();
+        Ok(released + returned + self.subscription.unsubscribe()?)
     }
 }
 
@@ -208,6 +231,9 @@ fn print_all(
             outlet.deliver(&taken, count, payload_writer(&client, &taken, arguments.raw), release)
         };
         is_stale = delivered.is_err();
+        if !arguments.ack {
+            source.hold(taken);
+        }
         match delivered {
             Ok(()) => {}
             Err(Cut::Lost(_)) => {

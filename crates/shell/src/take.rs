@@ -115,7 +115,7 @@ fn take_and_ack(
     let signals = Postponed::catch().map_err(|error| {
         Failure::failed(format!("signals cannot be caught: {error}"), "take without --ack")
     })?;
-    let mut outlet = Outlet::new(&session.client, signals.asked.clone());
+    let mut outlet = Outlet::new(&session.client, signals.asked.clone(), true);
     while outlet.printed < arguments.count {
         let taken = take(session, from, arguments, arguments.count - outlet.printed)?;
         if taken.is_empty() {

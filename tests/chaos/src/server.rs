@@ -55,9 +55,10 @@ impl Server {
         // A round reads what a drained server leaves behind, in the words for people.
         command.args(["--log-format", "text"]);
         command.args(["--shards", &shards.to_string()]).args(more);
-        if let Some(data) = data {
-            command.arg("--data").arg(data);
-        }
+        match data {
+            Some(data) => command.arg("--data").arg(data),
+            None => command.arg("--in-memory"),
+        };
         Self::run(command, room)
     }
 

@@ -143,7 +143,7 @@ fn a_group_without_a_majority_names_its_hosts_and_loses_nothing_while_the_others
     (0..5).for_each(|host| _ = cluster.client_of(host).put(spread, &["part"]).expect("put"));
     let (name, hosts) = (bound.clone(), Vec::from_iter((0..5).map(|it| cluster.ip(it))).join(","));
     let subscriber = thread::spawn(move || {
-        run(&["queue", "subscribe", &name, "--count=1", "--address", &hosts]).well()
+        run(&["queue", "subscribe", &name, "--ack", "--count=1", "--address", &hosts]).well()
     });
     let queue = client.open(&bound).expect("it exists");
     until("it has subscribed", || {
@@ -222,7 +222,9 @@ fn only_the_names_that_an_absent_group_has_bound_are_refused_also_after_a_restar
         for name in [format!("early.{served}"), format!("a.late.{served}")] {
             until("it is stored", || publish(&name) == Ok(1));
         }
-        until("no queue gets it", || publish("user.none") == Ok(0));
+        let is_unheard =
+            || matches!(client.publish("user.none", &batch), Err(ringway_client::Error::Unheard));
+        until("no queue gets it", is_unheard);
         for name in ["early.1", "a.late.1", "user.7", "all", "wide.1", &format!("wide.{served}")] {
             until("it is refused", || publish(name).expect_err(name) == Some(Code::Draining));
         }

@@ -49,7 +49,7 @@ fn wrong_partitions_are_refused() {
     for (arguments, words) in [
         (&["--data", "unused", "--partitions", "0"][..], "write 1 to 256"),
         (&["--data", "unused", "--partitions", "257"], "write 1 to 256"),
-        (&["--partitions", "16"], "add --data"),
+        (&["--partitions", "16"], "give --data"),
     ] {
         let finished = run(&[&["serve", "--print-config"], arguments].concat());
         assert!(finished.code == Some(2) && finished.stderr.contains(words), "{finished:?}");

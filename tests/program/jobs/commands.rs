@@ -160,7 +160,10 @@ fn a_spread_queue_that_refuses_an_id_does_not_stop_a_publish() {
         client
             .bind(client.declare(name, Some(options)).expect("declared"), "event")
             .expect("bound");
-        let published = client.publish("event", &batch).expect("published");
+        let published = client.publish("event", &batch);
+        let Err(ringway_client::Error::PublishRefused(published)) = published else {
+            panic!("{published:?}")
+        };
         assert_eq!((published.stored, published.refused), (stored, 1));
     }
 }

@@ -28,10 +28,18 @@ fn commands_reach_a_dead_letter_wherever_it_has_gone() {
     // What happens after the deaths, where the letters are then, and whether a redrive looks there.
     for (changes, place, is_redriven) in [
         ("alter jobs --dead-letters other", "failed", true),
-        ("alter jobs --dead-letters other;alter jobs --dead-letters=;rm other", "failed", true),
+        (
+            "alter jobs --dead-letters other;alter jobs --dead-letters=;rm other --yes",
+            "failed",
+            true,
+        ),
         ("group create failed audit --start earliest", "failed", true),
-        ("group create failed audit --start earliest;group rm failed default", "failed", false),
-        ("move failed other;declare far --spread 2;move other far;rm other", "far", false),
+        (
+            "group create failed audit --start earliest;group rm failed default --yes",
+            "failed",
+            false,
+        ),
+        ("move failed other;declare far --spread 2;move other far;rm other --yes", "far", false),
         ("rename failed old", "old", false),
         ("rename failed old;alter jobs --dead-letters old", "old", true),
     ] {
@@ -76,12 +84,12 @@ fn the_letters_of_a_deleted_queue_share_no_chosen_id_with_the_jobs_of_its_succes
             (server.client(), format!("declare jobs --track 1h --dead-letters={target}"));
         run_all(
             &server,
-            &format!("declare failed;{declare};put jobs a b c;purge jobs;put jobs old"),
+            &format!("declare failed;{declare};put jobs a b c;purge jobs --yes;put jobs old"),
         );
         let place = if target.is_empty() { "jobs.dead" } else { "failed" };
         reject_all(&client, "jobs");
         wait("the letter has arrived", || messages(&client, place) == 1);
-        run_all(&server, &format!("rm jobs;{declare};redrive jobs"));
+        run_all(&server, &format!("rm jobs --yes;{declare};redrive jobs"));
         run_all(&server, &"put jobs new;".repeat(6));
         assert_eq!(messages(&client, "jobs"), 7, "with `{target}`");
     }
@@ -96,7 +104,7 @@ fn a_letter_that_only_another_group_has_holds_no_key() {
         let_die(&server, "b", &[id]);
         let_die(&server, "a", &[id]);
         assert_eq!(document(&server, "queue redrive a", 0)["moved"], 1);
-        run_all(&server, "purge a");
+        run_all(&server, "purge a --yes");
     }
 }
 
@@ -107,7 +115,7 @@ fn a_deletion_names_the_letters_that_stay_and_a_search_declares_nothing() {
     assert_eq!(server.client().list("").unwrap().len(), 1);
     run_all(&server, "put jobs x y");
     reject_all(&server.client(), "jobs");
-    says(&server, "queue rm jobs", 0, "jobs.dead stays, with 2 messages");
+    says(&server, "queue rm jobs --yes", 0, "jobs.dead stays, with 2 messages");
 }
 
 #[test]
@@ -162,7 +170,9 @@ fn http_names_the_letters_that_stay_and_lists_a_spread_queue_once() {
 
 #[test]
 fn a_job_finds_its_letter_without_the_queue_in_which_that_was_made() {
-    for changes in ["declare aside;move jobs.dead aside;rm jobs.dead", "rename jobs.dead aside"] {
+    for changes in
+        ["declare aside;move jobs.dead aside;rm jobs.dead --yes", "rename jobs.dead aside"]
+    {
         let server = Server::start(&["--shards=1"]);
         put(&tracked(&server, ""), "one");
         reject_all(&server.client(), "jobs");

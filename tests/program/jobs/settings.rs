@@ -63,7 +63,7 @@ fn a_redrive_fetches_only_its_own_dead_letters_of_any_size() {
         wait("it has moved on", || figure(&dead, "moved_out") == 1);
     }
     says(&server, "queue redrive d --reason rejected", 0, "1 message brought");
-    command(&server, "queue rm b.dead").well();
+    command(&server, "queue rm b.dead --yes").well();
     let response = crate::http::ask(&server.address, "POST", "/v1/queues/a/redrive");
     assert!(response.contains(r#""moved":1"#), "{response}");
     for name in &names[1..3] {

@@ -85,14 +85,14 @@ fn a_late_outcome_fails_at_each_attempt() {
 fn messages_that_were_not_printed_use_up_no_delivery() {
     let server = served();
     server.queue(&["put", "jobs", "a", "b", "c"]).well();
-    for words in ["take jobs", "take jobs --ack --count 2", "subscribe jobs"] {
+    for words in ["take jobs", "take jobs --ack --count 2", "subscribe jobs --ack"] {
         let mut command = ringway();
         command.args(["queue", "--address", &server.address]).args(words.split(' '));
         command.stdout(File::create("/dev/full").expect("Linux has it"));
         let said = Finished::new(command.output().expect("it runs")).one_line(1);
         assert!(said.contains("cannot write"), "{said}");
     }
-    assert_eq!(server.queue(&["subscribe", "jobs", "--count", "1"]).well(), "a\n");
+    assert_eq!(server.queue(&["subscribe", "jobs", "--ack", "--count", "1"]).well(), "a\n");
     let rest = json(&server.queue(&["take", "jobs", "--count", "9", "--json"]).well());
     let deliveries = rest["messages"].as_array().expect("a list").iter();
     assert_eq!(deliveries.map(|it| it["deliveries"].clone()).collect::<Vec<_>>(), [1, 1]);

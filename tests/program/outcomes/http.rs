@@ -97,7 +97,7 @@ fn an_unclear_or_late_outcome_is_refused_and_settles_nothing() {
         assert!(status == 409 && said.contains("urn:ringway:Stale"), "{outcome}: {said}");
         let ack = format!(r#"{{"lease": {}}}"#, taken["lease"]);
         let (_, acknowledged) = curl(&server, "", "/v1/queues/jobs/ack", &["-d", &ack]);
-        assert_eq!(acknowledged.trim(), r#"{"settled":0,"stale":1,"unknown":0}"#);
+        assert!(acknowledged.contains(r#""status":409"#) && acknowledged.contains("0 of 1"));
     }
 }
 

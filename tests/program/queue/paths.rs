@@ -78,5 +78,5 @@ fn a_published_name_reaches_what_is_bound_to_it() {
     assert_eq!(server.queue(&["bindings", "nobody"]).code, Some(1));
     assert_eq!(server.queue(&["bind", "audit", "orders.>.x"]).code, Some(2));
     let none = server.queue(&["publish", "nobody.listens", "x"]);
-    assert!(none.code == Some(0) && none.stderr.contains("no queue is bound"), "{none:?}");
+    assert!(none.code == Some(1) && none.stderr.contains("no queue is bound"), "{none:?}");
 }

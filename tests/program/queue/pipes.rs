@@ -11,8 +11,8 @@ use crate::waiting::{found, until};
 
 const CONSUMERS: [&[&str]; 3] = [
     &["take", "jobs", "--ack", "--count=500"],
-    &["subscribe", "jobs", "--count=500"],
-    &["subscribe", "jobs", "--count=500", "--batch=7"],
+    &["subscribe", "jobs", "--ack", "--count=500"],
+    &["subscribe", "jobs", "--ack", "--count=500", "--batch=7"],
 ];
 
 fn numbers(range: std::ops::Range<u32>) -> String {
@@ -113,7 +113,7 @@ fn a_reader_outlasts_the_lease_and_loses_nothing_when_it_ends() {
 #[test]
 fn a_slow_reader_leaves_the_backlog_to_others() {
     let server = filled();
-    let mut child = start(&server, &["subscribe", "jobs"]);
+    let mut child = start(&server, &["subscribe", "jobs", "--ack"]);
     assert_eq!(line(&mut child), "0\n");
     until("it has the next", || figure(&server, "acks") == 1 && figure(&server, "leased") > 0);
     assert_eq!(rest(&server), numbers(2..500));
@@ -125,7 +125,7 @@ fn a_slow_reader_leaves_the_backlog_to_others() {
 #[test]
 fn ctrl_c_returns_what_a_slow_reader_has_not_read() {
     let server = filled();
-    let mut child = start(&server, &["subscribe", "jobs", "--batch=100"]);
+    let mut child = start(&server, &["subscribe", "jobs", "--ack", "--batch=100"]);
     assert_eq!(lines(&mut child, 100), numbers(0..100));
     until("they are acknowledged", || figure(&server, "acks") == 100);
     assert!(signalled(&mut child, "INT").success());
@@ -193,7 +193,7 @@ fn a_parent_may_read_only_after_the_end() {
 fn an_idle_subscription_ends_with_its_reader() {
     let server = served();
     server.queue(&["put", "jobs", "only"]).well();
-    let mut child = start(&server, &["subscribe", "jobs"]);
+    let mut child = start(&server, &["subscribe", "jobs", "--ack"]);
     assert_eq!(line(&mut child), "only\n");
     drop(child.stdout.take());
     until("it ends", || child.try_wait().expect("a child can be asked").is_some());
@@ -209,7 +209,7 @@ fn a_subscription_continues_after_restarts_with_a_slow_reader_and_while_idle() {
     let server = Server::start(&flags);
     server.queue(&["declare", "jobs"]).well();
     server.queue_with_input(&["put", "jobs"], numbers(0..50).as_bytes()).well();
-    let mut child = start(&server, &["subscribe", "jobs", "--batch=7"]);
+    let mut child = start(&server, &["subscribe", "jobs", "--ack", "--batch=7"]);
     let mut seen = std::collections::BTreeSet::from([line(&mut child)]);
     until("it is acknowledged", || figure(&server, "acks") == 1);
     server.signal("KILL");

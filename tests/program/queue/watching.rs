@@ -10,11 +10,11 @@ use crate::waiting::until;
 fn what_is_pushed_is_printed_and_acknowledged() {
     let server = served();
     server.queue(&["put", "jobs", "a", "b", "c"]).well();
-    assert_eq!(server.queue(&["subscribe", "jobs", "--count", "2"]).well(), "a\nb\n");
-    let rest = ["subscribe", "jobs", "--wait", "200ms", "--json"];
+    assert_eq!(server.queue(&["subscribe", "jobs", "--ack", "--count", "2"]).well(), "a\nb\n");
+    let rest = ["subscribe", "jobs", "--ack", "--wait", "200ms", "--json"];
     let lines = server.queue(&rest).well();
     assert_eq!(json(lines.trim())["payload"], "c");
-    let none = server.queue(&["subscribe", "jobs", "--count", "5", "--wait", "50ms"]);
+    let none = server.queue(&["subscribe", "jobs", "--ack", "--count", "5", "--wait", "50ms"]);
     assert!(none.code == Some(1) && none.stderr.contains("no message in jobs"), "{none:?}");
     let figures = json(&server.queue(&["stat", "jobs", "--json"]).well());
     assert_eq!((&figures["acks"], &figures["subscriptions"]), (&3.into(), &0.into()));
@@ -24,7 +24,7 @@ fn what_is_pushed_is_printed_and_acknowledged() {
 fn ctrl_c_ends_a_subscription_well() {
     let server = served();
     let mut command = ringway();
-    command.args(["queue", "--address", &server.address, "subscribe", "jobs"]);
+    command.args(["queue", "--address", &server.address, "subscribe", "jobs", "--ack"]);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     let subscribed =
         || json(&server.queue(&["stat", "jobs", "--json"]).well())["subscriptions"] == 1;

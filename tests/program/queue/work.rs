@@ -73,7 +73,7 @@ fn a_put_that_is_repeated_is_stored_once() {
     assert!(other.one_line(0).contains("give other lines another --producer"));
 
     // The source of the earlier runs has died, each time a little later.
-    server.queue(&["purge", "once"]).well();
+    server.queue(&["purge", "once", "--yes"]).well();
     let put = ["put", "once", "--producer", "18"];
     for count in [1500, 1700, 2100, 3000, 3000] {
         let first: String = lines.split_inclusive('\n').take(count).collect();
@@ -105,8 +105,8 @@ fn groups_are_made_listed_paused_and_removed() {
     assert_eq!((&late["paused"], &late["single_active"]), (&true.into(), &true.into()));
     assert_eq!(server.queue(&["group", "ls", "jobs"]).well().lines().count(), 3);
     assert_eq!(server.queue(&["group", "alter", "jobs", "late"]).code, Some(2));
-    server.queue(&["group", "delete", "jobs", "late"]).well();
-    let gone = server.queue(&["group", "rm", "jobs", "late"]);
+    server.queue(&["group", "delete", "jobs", "late", "--yes"]).well();
+    let gone = server.queue(&["group", "rm", "jobs", "late", "--yes"]);
     assert_eq!(gone.code, Some(1), "{gone:?}");
 }
 
@@ -118,9 +118,9 @@ fn removing_a_group_says_what_it_had_not_finished() {
     for group in ["late", "last"] {
         server.queue(&["group", "create", "jobs", group, "--start", "latest"]).well();
     }
-    let removed = server.queue(&["group", "rm", "jobs", "default"]).one_line(0);
+    let removed = server.queue(&["group", "rm", "jobs", "default", "--yes"]).one_line(0);
     assert_eq!(removed, "group default of jobs removed; it had not finished 3 messages\n");
-    let removed = server.queue(&["group", "rm", "jobs", "late"]).one_line(0);
+    let removed = server.queue(&["group", "rm", "jobs", "late", "--yes"]).one_line(0);
     assert_eq!(removed, "group late of jobs removed\n");
 }
 

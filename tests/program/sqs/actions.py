@@ -121,7 +121,10 @@ class Actions(Case):
         [again] = until(lambda: self.receive(queue, WaitTimeSeconds=20))
         self.assertEqual(again["MessageId"], second["MessageId"])
         self.assertEqual(again["Attributes"]["ApproximateReceiveCount"], "2")
-        self.hide(queue, second, 0)  # as on AWS, the earlier handle still acts
+        for seconds in 0, 1:
+            self.refused("InvalidParameterValue", self.hide, queue, second, seconds)
+        self.assertEqual(self.counts(queue), [0, 3, 0])
+        self.hide(queue, again, 0)
         self.assertEqual(self.counts(queue), [1, 2, 0])
         for message in first, first, second:
             self.delete(queue, message)

@@ -99,6 +99,20 @@ class Promises(Case):
         self.assertEqual(json.loads(found["RedrivePolicy"]), json.loads(policy))
         self.assertEqual(found["SqsManagedSseEnabled"], "false")
 
+    def test_a_protection_without_an_effect_is_refused(self):
+        queue, deny = self.create("unprotected"), {"Effect": "Deny", "Action": "sqs:*"}
+        for attributes in (
+            {"SqsManagedSseEnabled": "true"},
+            {"KmsMasterKeyId": "alias/aws/sqs"},
+            {"Policy": json.dumps({"Statement": deny})},
+            {"Policy": json.dumps({"Statement": [{"Effect": "Allow"}, deny]})},
+            {"RedriveAllowPolicy": json.dumps({"redrivePermission": "denyAll"})},
+        ):
+            self.refused("InvalidAttributeValue", self.create, "protected", **attributes)
+            change = self.sqs.set_queue_attributes
+            self.refused("InvalidAttributeValue", change, QueueUrl=queue, Attributes=attributes)
+        self.create("allowed", SqsManagedSseEnabled="false", Policy='{"Statement": []}')
+
     def test_requests_are_counted_by_action_and_result(self):
         self.refused("NonExistentQueue", self.sqs.list_queue_tags, QueueUrl="missing")
         _, text = fetch(f"{ENDPOINT}/metrics", None, {"authorization": f"Bearer {self.key[1]}"})

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringway_client::{Batch, Client, Code, Error, NewMessage, QueueId};
+use ringway_client::{Batch, Client, Code, NewMessage, QueueId};
 
 use super::{Pool, wait};
 use crate::command::Server;
@@ -120,12 +120,10 @@ fn a_queue_that_is_gone_does_not_end_the_pool() {
     let client = server.client();
     let queue = client.declare("jobs", None).expect("declared");
     let code = "def handle(job): return job.payload";
-    let _pool = Pool::start(&server, code, &["-n", "1", "--python", "tasks:handle"]);
+    let pool = Pool::start(&server, code, &["-n", "1", "--python", "tasks:handle"]);
     assert_eq!(ask(&client, queue, "one"), "one");
     client.delete(queue).expect("deleted");
-    let is_gone = |error: &Error| error.code() == Some(Code::NoSuchQueue);
-    wait("the pool declares the queue again", || match client.open("jobs") {
-        Ok(queue) => ask(&client, queue, "two") == "two",
-        Err(error) => !is_gone(&error),
-    });
+    pool.wait_for_log("waiting for the queue jobs");
+    assert_eq!(client.open("jobs").expect_err("it stays deleted").code(), Some(Code::NoSuchQueue));
+    assert_eq!(ask(&client, client.declare("jobs", None).expect("declared"), "two"), "two");
 }

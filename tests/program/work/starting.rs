@@ -32,13 +32,16 @@ fn a_pool_waits_for_its_server_and_obeys_signals_meanwhile() {
 }
 
 #[test]
-fn a_pool_logs_each_time_that_it_creates_its_queue() {
+fn a_pool_creates_its_queue_only_at_its_start() {
     let server = Server::start(&["--shards", "1"]);
     let pool = Pool::start_in(folder(), &server.address, &["-n", "1", "--", "sh", "-c", ANSWER]);
-    let creations = || pool.log().matches("created the missing queue jobs").count();
-    wait("the pool creates its queue", || creations() == 1);
-    server.queue(&["rm", "jobs"]).well();
-    wait("it creates the queue again", || creations() == 2);
+    pool.wait_for_log("created the missing queue jobs");
+    server.queue(&["rm", "jobs", "--yes"]).well();
+    pool.wait_for_log("waiting for the queue jobs");
+    let client = server.client();
+    let (queue, is_new) = client.declare_new("jobs", None).expect("declared");
+    assert!(is_new);
+    assert_eq!(ask(&client, queue, ""), "done");
 }
 
 #[test]

@@ -62,6 +62,7 @@ def until(look):
 def serve(flags=""):
     """Starts a server, which later commands use. Returns its address and its process."""
     port = Path(f"port-{len(_started)}")
+    flags += "" if "--data" in flags else " --in-memory"
     process = start(f"serve --shards 1 --listen 127.0.0.1:0 --port-file {port} {flags}")
     until(lambda: port.exists() or process.poll() is not None)
     os.environ["RINGWAY_ADDRESS"] = address = port.read_text().strip()

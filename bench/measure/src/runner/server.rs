@@ -87,6 +87,8 @@ impl Server {
     fn spawn(mut program: Command, address: &str, flags: &[&str]) -> Result<Self, Failure> {
         let folder = Folder::new()?;
         let child = program
+            // The flag `--data` overrides this variable, and a build without it ignores it.
+            .env("RINGWAY_IN_MEMORY", "true")
             .args(["serve", "--listen", address])
             .args(flags)
             .arg("--port-file")

@@ -38,7 +38,7 @@ func New(folder string) *Server {
 // Command returns a command of the program that ends with this process.
 func Command(folder string, arguments ...string) *exec.Cmd {
 	command := exec.Command(os.Getenv("RINGWAY"), arguments...)
-	command.Dir, command.Env = folder, []string{"RINGWAY_SPIN=0s"}
+	command.Dir, command.Env = folder, []string{"RINGWAY_SPIN=0s", "RINGWAY_IN_MEMORY=true"}
 	if driver := os.Getenv("RINGWAY_DRIVER"); driver != "" {
 		command.Env = append(command.Env, "RINGWAY_DRIVER="+driver)
 	}

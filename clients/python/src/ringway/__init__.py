@@ -6,7 +6,8 @@ with ringway.connect("127.0.0.1:7311") as client:
     orders = client.declare("orders", lease=30)
     orders.put(b"one")
     for message in orders.consume(idle=1):
-        print(message.payload)
+        with message:
+            print(message.payload)
 """
 
 from __future__ import annotations
@@ -79,6 +80,7 @@ if TYPE_CHECKING:
         Overloaded,
         Paused,
         ProtocolBroken,
+        PublishIncomplete,
         QueueFull,
         QuotaExceeded,
         Refused,
@@ -90,6 +92,7 @@ if TYPE_CHECKING:
         TurnedAway,
         Unauthorized,
         Unreachable,
+        Unsettled,
         Unsupported,
         UnsupportedVersion,
     )
@@ -176,6 +179,7 @@ __all__ = [
     "Listed",
     "Moved",
     "Placed",
+    "PublishIncomplete",
     "Published",
     "Removed",
     "Settled",
@@ -219,6 +223,7 @@ __all__ = [
     "TurnedAway",
     "Unauthorized",
     "Unreachable",
+    "Unsettled",
     "Unsupported",
     "UnsupportedVersion",
 ]

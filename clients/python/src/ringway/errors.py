@@ -8,6 +8,8 @@ RingwayError
 ├── ClientClosed       the client was closed
 ├── JobFailed          a job has failed too often, or was cancelled: JobCancelled
 ├── LeaseLost          a message was settled after its lease had ended
+├── Unsettled          a loop of consume() went on without settling its message
+├── PublishIncomplete  a publish has not reached all bound queues, or there is none
 └── Refused            the server refused the request: NoSuchQueue, QueueFull, Conflict, ...
 """
 
@@ -17,8 +19,12 @@ import enum
 import re
 from collections.abc import Mapping
 from types import MappingProxyType
+from typing import TYPE_CHECKING
 
 from ringway.core.codes import RETRY_AFTER, Code
+
+if TYPE_CHECKING:
+    from ringway.core.replies import Published
 
 _CONTROLS = "[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]"
 
@@ -116,6 +122,19 @@ class LeaseLost(RingwayError):
     """
 
     fate = Fate.REFUSED
+
+
+class Unsettled(RingwayError):
+    """A loop of ``consume()`` has asked for the next message before the last one was settled."""
+
+
+class PublishIncomplete(RingwayError):
+    """No queue has stored a publish, or some have refused it. ``published`` has the counts.
+
+    If ``fate`` is unknown, some queues have the messages, and would store a repeat again.
+    """
+
+    published: Published
 
 
 class ProtocolBroken(RingwayError):

@@ -169,7 +169,7 @@ class Mailbox:
     def _check_job(self, question: Question, error: Exception) -> None:
         """Ends a call whose job was lost with its queue, since no answer can come."""
         if isinstance(error, NoSuchQueue):
-            sentence = "the queue of the job is gone: was the server restarted without --data?"
+            sentence = "the queue of the job is gone: was the server restarted with --in-memory?"
             self.end(question, ConnectionLost(sentence))
 
     def _began(self, _: object) -> None:

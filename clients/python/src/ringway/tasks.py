@@ -220,6 +220,7 @@ class Tasks:
         timeout: Seconds | str | None = None,
         drain: Seconds | str = 30,
         stop: Stop | None = None,
+        idle: Seconds | str | None = None,
     ) -> None:
         """Runs the tasks in this process: async ones in an event loop, and plain ones in threads.
 
@@ -228,7 +229,7 @@ class Tasks:
         from ringway.pool import loops
 
         limits: dict[str, Any] = dict(attempts=attempts, timeout=timeout, drain=drain, stop=stop)
-        loops.run(self.awork(concurrency, **limits))
+        loops.run(self.awork(concurrency, idle=idle, **limits))
 
     async def awork(
         self,
@@ -238,10 +239,11 @@ class Tasks:
         timeout: Seconds | str | None = None,
         drain: Seconds | str = 30,
         stop: Stop | None = None,
+        idle: Seconds | str | None = None,
     ) -> None:
         """Like :meth:`work`, in the running event loop."""
         limits: dict[str, Any] = dict(attempts=attempts, timeout=timeout, drain=drain, stop=stop)
-        await self.work_with(self, concurrency, **limits)
+        await self.work_with(self, concurrency, idle=idle, **limits)
 
     async def work_with(
         self, handle: Callable[[Job], Any], concurrency: int, **limits: Any
@@ -386,7 +388,7 @@ class Task(Generic[P, R, T]):
         tenant: Label | None = None,
         delay: Seconds | str = 0,
         at: datetime | float | None = None,
-        ttl: Seconds | str = 0,
+        ttl: Seconds | str | None = None,
         priority: int = 0,
         key: Text | None = None,
         on_commit: OnCommit | None = None,

@@ -84,8 +84,9 @@ client_methods! {
         }
     }
 
-    /// Puts a batch into every queue with a binding that matches `name`. If a queue refuses it, the
-    /// other queues still get it; the reply counts both.
+    /// Puts a batch into every queue with a binding that matches `name`. It fails with
+    /// [`Error::Unheard`] if there is none, and with [`Error::PublishRefused`] if any refuses the
+    /// batch. To allow one of these outcomes, match its error.
     fn publish(&self, name: &str, batch: &Batch) -> Result<Published, Error> {
         check_name(name)?;
         check_batch(batch, None)?;
@@ -100,7 +101,11 @@ client_methods! {
             let published = self.call_within(deadline, &publish, read).await?;
             // The request itself may have been the first to reach a new server.
             if published.matched > 0 || !self.restore_bound(deadline).await? {
-                return Ok(published);
+                return match published {
+                    Published { matched: 0, .. } => Err(Error::Unheard),
+                    Published { refused: 1.., .. } => Err(Error::PublishRefused(published)),
+                    _ => Ok(published),
+                };
             }
         }
     }

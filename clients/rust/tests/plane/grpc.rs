@@ -88,7 +88,8 @@ fn messages_go_come_and_are_settled() {
             assert_eq!(lease, Duration::from_secs(77));
             let settled = client.ack(&taken, &[taken.all()]).await.unwrap();
             assert_eq!((settled.settled, settled.stale), (taken.count(), 0));
-            assert_eq!(client.ack(&taken, &[taken.all()]).await.unwrap().stale, taken.count());
+            let late = client.ack(&taken, &[taken.all()]).await.unwrap_err();
+            assert_eq!(late.code(), Some(Code::Stale));
         }
         assert!(seen == [b"one".to_vec(), long, b"three".to_vec()], "each of them whole");
     });

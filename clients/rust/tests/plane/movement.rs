@@ -74,7 +74,7 @@ fn a_published_name_reaches_every_queue_that_is_bound_to_it() {
     let both = client.publish("orders.eu.paid", &batch).unwrap();
     assert_eq!((both.matched, both.stored, both.refused), (2, 2, 0));
     assert_eq!(client.publish("orders.eu", &batch).unwrap().matched, 1);
-    assert_eq!(client.publish("nothing", &batch).unwrap().matched, 0);
+    assert!(matches!(client.publish("nothing", &batch), Err(ringway_client::Error::Unheard)));
     assert_eq!(take(&client, all).count(), 2);
     assert_eq!(texts(&take(&client, paid)), ["order 7"]);
     let mut patterns: Vec<_> =

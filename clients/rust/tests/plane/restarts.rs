@@ -92,7 +92,7 @@ fn a_client_that_only_publishes_restores_its_bindings() {
     // A publish on the old connection would have an unknown outcome.
     client.list("").unwrap();
     assert_eq!(client.publish("shop.eu", &batch).unwrap().stored, 2);
-    assert_eq!(client.publish("other", &batch).unwrap().matched, 0);
+    assert!(matches!(client.publish("other", &batch), Err(ringway_client::Error::Unheard)));
 }
 
 /// One part of a program may open the queue again before another part uses its old id.

@@ -14,7 +14,9 @@ pub(super) fn in_time(settlement: Settlement) -> Result<Settlement, Refused> {
         Settlement { unknown: 0, .. } => "the lease has ended, or the message was settled before",
         _ => "the lease has ended, or never had this message",
     };
-    Err(Refused::new(Code::Stale, sentence))
+    let Settlement { settled, stale, unknown } = settlement;
+    let named = settled + stale + unknown;
+    Err(Refused::new(Code::Stale, format!("{sentence}: this request settled {settled} of {named}")))
 }
 
 impl Queues {
@@ -42,7 +44,8 @@ impl Queues {
         Ok(())
     }
 
-    /// The same as [`Queues::settle`] for a client, which names the queue and the lease.
+    /// The same as [`Queues::settle`] for a client, which names the queue and the lease. It is
+    /// refused with [`Code::Stale`] if it comes too late for any of its messages.
     pub async fn settle_named(
         &self,
         (queue, lease): (&str, Named),
@@ -52,7 +55,11 @@ impl Queues {
         let settle = async |queue| self.settle((queue, lease.id), ranges, nack_after_ms).await;
         let settlement = self.on(queue, settle).await?;
         self.note_settled(lease, settlement.settled);
-        Ok(settlement)
+        // The lease of a take ends as a whole. If it still had messages, the client has settled the
+        // other ones before, and now means the rest.
+        let is_whole = ranges == [Range { first: 0, count: lease.count }];
+        let is_rest = is_whole && lease.follower.is_none() && settlement.settled > 0;
+        if is_rest { Ok(settlement) } else { in_time(settlement) }
     }
 
     /// If a follower had these messages, it may get more.

@@ -31,7 +31,7 @@ pub const PAGE_MAX: u32 = 1_000;
 impl<'a> Call<'a> {
     pub(super) async fn create_queue(&self, out: &mut Output) -> Result<(), Fault> {
         let name = self.input.required("QueueName")?;
-        let given = self.input.text_map("Attributes", "Attribute")?;
+        let given = self.given_attributes()?;
         let is_fifo = given.iter().any(|it| it.0 == FIFO && it.1.eq_ignore_ascii_case("true"));
         let base = if is_fifo { name.strip_suffix(FIFO_SUFFIX) } else { Some(name) };
         if !base.is_some_and(is_plain_name) || name.len() > 80 {
@@ -205,7 +205,7 @@ impl<'a> Call<'a> {
     }
 
     pub(super) async fn set_attributes(&self) -> Result<(), Fault> {
-        let given = self.input.text_map("Attributes", "Attribute")?;
+        let given = self.given_attributes()?;
         self.change(|queue| {
             queue.set_label(MODIFIED, self.seconds());
             given.iter().try_for_each(|(name, value)| queue.set(name, value))

@@ -18,6 +18,7 @@ const VALUE_BYTES_MAX: usize = 20 << 10;
 
 pub const POLICY: &str = "Policy";
 pub const REDRIVE: &str = "RedrivePolicy";
+const REDRIVE_ALLOW: &str = "RedriveAllowPolicy";
 pub const FIFO: &str = "FifoQueue";
 const VISIBILITY: &str = "VisibilityTimeout";
 const RETENTION: &str = "MessageRetentionPeriod";
@@ -52,7 +53,7 @@ const SETTABLE: [(&str, Rule, &str); 15] = [
     (SIZE, Rule::Number(1_024, MESSAGE_BYTES_MAX as u64), "1048576"),
     (WAIT, Rule::Number(0, 20), "0"),
     (REDRIVE, Rule::Object, ""),
-    ("RedriveAllowPolicy", Rule::Object, ""),
+    (REDRIVE_ALLOW, Rule::Object, ""),
     (POLICY, Rule::Object, ""),
     (MANAGED, TRUTH, "false"),
     (KEY, Rule::Text, ""),
@@ -69,6 +70,49 @@ pub fn settable() -> impl Iterator<Item = &'static str> {
 
 pub fn unknown(name: &str) -> Fault {
     Kind::AttributeName.with(format!("Unknown Attribute {name:.100}."))
+}
+
+impl Call<'_> {
+    /// Returns the attributes that the request sets. Refuses those that ask for a protection which
+    /// Ringway does not give, unless the operator accepts them.
+    pub(super) fn given_attributes(&self) -> Result<Vec<(&str, &str)>, Fault> {
+        let given = self.input.text_map("Attributes", "Attribute")?;
+        let found = given.iter().find_map(|(name, value)| Some((name, unenforced(name, value)?)));
+        if let Some((name, why)) = found.filter(|_| !self.accepts_unenforced()) {
+            return Err(Kind::AttributeValue.with(format!(
+                "Invalid value for the parameter {name}. Reason: {why}. Leave it out, or start the \
+                 server with --sqs-accept-unenforced."
+            )));
+        }
+        Ok(given)
+    }
+
+    fn accepts_unenforced(&self) -> bool {
+        self.queues.shard.front.accepts_unenforced
+    }
+}
+
+/// Says why an attribute would not protect a queue as it does on AWS.
+fn unenforced(name: &str, value: &str) -> Option<&'static str> {
+    let json = || serde_json::from_str::<Json>(value).unwrap_or_default();
+    let is = |field: &Json, word| field.as_str().is_some_and(|it| it.eq_ignore_ascii_case(word));
+    let unencrypted = "Ringway does not encrypt stored messages";
+    match name {
+        MANAGED => value.eq_ignore_ascii_case("true").then_some(unencrypted),
+        KEY => (!value.is_empty()).then_some(unencrypted),
+        POLICY => {
+            let listed = json()["Statement"].clone();
+            let statements = listed.as_array().map_or(std::slice::from_ref(&listed), Vec::as_slice);
+            let denies = statements.iter().any(|it| is(&it["Effect"], "Deny"));
+            denies.then_some("Ringway does not enforce Deny, but only the permissions of its users")
+        }
+        REDRIVE_ALLOW => {
+            let restricts =
+                ["denyAll", "byQueue"].iter().any(|it| is(&json()["redrivePermission"], it));
+            restricts.then_some("Ringway does not restrict the sources of dead letters")
+        }
+        _ => None,
+    }
 }
 
 /// The attributes that sending and receiving need. The shards report each change of them as a
@@ -157,7 +201,9 @@ impl<'a> Defined<'a> {
     /// Returns an attribute that can be set, if it has a value.
     pub fn get(&self, name: &str, call: &Call<'_>) -> Option<String> {
         let Definition { lease_ms, ttl_ms, deliveries_max, .. } = self.definition;
-        let stored = self.label(name).unwrap_or(self.row(name)?.1);
+        // A queue may have these labels from a server that accepted them.
+        let is_hidden = [MANAGED, KEY, KEY_REUSE].contains(&name) && !call.accepts_unenforced();
+        let stored = self.label(name).filter(|_| !is_hidden).unwrap_or(self.row(name)?.1);
         Some(match name {
             VISIBILITY if stored.is_empty() => lease_ms.div_ceil(1_000).to_string(),
             RETENTION if ttl_ms == 0 => RETENTION_SECONDS_MAX.to_string(),
@@ -168,7 +214,7 @@ impl<'a> Defined<'a> {
                 let arn = as_set.map_or_else(|| call.arn(&target), str::to_owned);
                 json!({ "deadLetterTargetArn": arn, "maxReceiveCount": deliveries_max }).to_string()
             }
-            KEY_REUSE if self.label(KEY).is_none() => return None,
+            KEY_REUSE if is_hidden || self.label(KEY).is_none() => return None,
             _ if stored.is_empty() => return None,
             _ => stored.to_owned(),
         })
@@ -231,8 +277,6 @@ impl<'a> Defined<'a> {
         let redrive = |it: &Self| (it.dead_letters(), it.definition.deliveries_max);
         match name {
             REDRIVE => redrive(self) == redrive(other),
-            // Earlier versions had another default.
-            MANAGED if self.label(name).is_none() => true,
             _ => self.get(name, call) == other.get(name, call),
         }
     }

@@ -341,8 +341,11 @@ impl Call<'_> {
                 return Ok(());
             }
         }
-        let all =
-            Ask::Deliveries(valid().map(|it| it.handle.with(it.step, queue.is_fifo)).collect());
+        // An old handle must not shorten the time of a later receiver. It may delete the message,
+        // since the work is done then.
+        let step =
+            |it: &Settling<'_>| it.handle.with(it.step, queue.is_fifo || it.step != Step::Ack);
+        let all = Ask::Deliveries(valid().map(step).collect());
         let found: Vec<Found> = Box::pin(self.queues.ask_about(queue.id, all)).await?;
         for ((_, entry), found) in entries.iter_mut().filter(|it| it.1.is_ok()).zip(found) {
             *entry = entry.clone().and_then(|entry| entry.judge(queue, found));

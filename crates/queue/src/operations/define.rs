@@ -102,6 +102,11 @@ impl Store {
                 rate.clear();
             }
         }
+        // An earlier version may have stored another default, which has had no effect so far.
+        let begins_to_spread = old.options.spread <= 1 && new.options.spread > 1;
+        if begins_to_spread && patch.get("spread_order").is_none() {
+            new.options.spread_order = defaults_for(name, self.catalog.defaults()).spread_order;
+        }
         if has_no_jobs(name) && new.features != old.features && new.has_features() {
             return Err(invalid(
                 "the queues of dead letters and of workflows have no limits or job control: set \

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use ringway_jobs::definition::FIFO_SUFFIX;
 use ringway_jobs::queues::{Delivered, Found, OwnLease, Step};
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::{Code, GroupId, LeaseId, QueueId, Rejection};
@@ -66,12 +67,15 @@ impl Store {
         {
             return Ok((Found::Gone, None));
         }
+        let is_fifo = queue.name.as_str().ends_with(FIFO_SUFFIX);
         let mut leased = self.find_leased(holder, wanted);
         if leased.is_none() && wanted.step != Step::Show {
             leased = self.lease_overdue(holder, wanted, now)?;
         }
-        if leased.is_none() && wanted.only_delivery.is_none() && wanted.step != Step::Show {
-            leased = self.lease_after_expiry(holder, sequence, now)?;
+        // In a FIFO queue, a handle ends with its lease.
+        let may_be_late = wanted.only_delivery.is_none() || !is_fifo;
+        if leased.is_none() && may_be_late && wanted.step != Step::Show {
+            leased = self.lease_after_expiry(holder, wanted, now)?;
         }
         let Some((lease, index)) = leased else { return Ok((Found::Late, None)) };
         let held = self.leases.slot(lease).expect("it was found");
@@ -219,16 +223,16 @@ impl Store {
     fn lease_after_expiry(
         &mut self,
         holder @ GroupSlot { slot, group }: GroupSlot,
-        sequence: u64,
+        &Delivered { sequence, only_delivery, .. }: &Delivered,
         now: Now,
     ) -> Result<Option<Leased>, Rejection> {
         self.check_lease_room()?;
         let queue = self.catalog.at_mut(slot);
         let cursor = queue.logs.of_mut(sequence).cursors.at_mut(group);
-        let was_delivered = cursor
-            .returned_from(&self.segments, sequence)
-            .next()
-            .is_some_and(|it| it.deliveries > 0);
+        let was_delivered =
+            cursor.returned_from(&self.segments, sequence).next().is_some_and(|it| {
+                it.deliveries > 0 && only_delivery.is_none_or(|own| own == it.deliveries)
+            });
         if was_delivered && let Some(one) = cursor.remove_returned(&self.segments, sequence) {
             let held = self.lease_returned(holder, one, now);
             return Ok(Some((self.leases[held].id, 0)));

@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use ringway_protocol::record::record_bytes;
 use ringway_protocol::reply::PutOutcome;
 use ringway_protocol::request::{Producer, Put};
-use ringway_protocol::{Code, QueueId, QueueOptions, Records, Rejection, Tags};
+use ringway_protocol::{Attribute, Code, QueueId, QueueOptions, Records, Rejection, Tags};
 
 use crate::clock::Now;
 use crate::limits::SEGMENT_BYTES;
@@ -38,6 +38,10 @@ const SLACKS_PER_SECOND: u64 = 64;
 
 const TOO_LARGE: Rejection =
     Rejection::new(Code::TooLarge, "the batch is larger than the queue could ever hold");
+const NO_LIFETIME: Rejection = Rejection::new(
+    Code::InvalidOption,
+    "the time to live of a message is 0: leave it out if the message is not to expire",
+);
 pub(crate) const PAUSED: Rejection =
     Rejection::new(Code::Paused, "puts to the queue are paused: resume it, or try again later");
 
@@ -410,6 +414,12 @@ impl Queue {
     }
 }
 
+/// Refuses a time to live of 0, which is usually the rest of a deadline that has passed.
+fn check_lifetimes(records: Records<'_>) -> Result<(), Rejection> {
+    let mut attributes = records.iter().flat_map(|record| record.attributes());
+    if attributes.any(|it| it == Attribute::TimeToLiveMs(0)) { Err(NO_LIFETIME) } else { Ok(()) }
+}
+
 /// Returns the index of the smallest segment size with at least `wanted` bytes, or of the largest
 /// size that a queue with the limit `bytes_max` uses.
 fn size_for(wanted: u64, bytes_max: u64) -> usize {
@@ -470,6 +480,9 @@ impl Store {
         let queue = self.catalog.get_mut(put.queue)?;
         if queue.pause.puts && !self.controlled.ignores_limits {
             return Err(PAUSED);
+        }
+        if put.records.tags().meets(Tags::TIME_TO_LIVE) && self.controlled.putting == Putting::New {
+            check_lifetimes(put.records)?;
         }
         if let Some(producer) = put.producer
             && queue.repeat(producer, put.records.count(), now, &mut scratch.answer)?

@@ -16,7 +16,7 @@ use ringway_jobs::definition::{FIFO_DEDUP_MS, FIFO_SUFFIX, UNLIMITED, lift_defau
 use ringway_memory::prefetch;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::reply::ListEntry;
-use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
+use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection, SpreadOrder};
 
 use super::queue::Queue;
 use crate::clock::Now;
@@ -586,6 +586,9 @@ fn describes(mut sent: QueueOptions, existing: QueueOptions, server: QueueOption
         full_policy,
         dedup_ms
     );
+    if existing.spread <= 1 {
+        sent.spread_order = existing.spread_order;
+    }
     sent == existing
 }
 
@@ -594,6 +597,10 @@ fn describes(mut sent: QueueOptions, existing: QueueOptions, server: QueueOption
 pub(crate) fn defaults_for(name: &QueueName, mut defaults: QueueOptions) -> QueueOptions {
     if name.as_str().ends_with(FIFO_SUFFIX) {
         defaults.dedup_ms = defaults.dedup_ms.max(FIFO_DEDUP_MS);
+    }
+    if name.is_dead_letter() {
+        // A letter stays in the part in which its message has died.
+        defaults.spread_order = SpreadOrder::Relaxed;
     }
     let unlimited = QueueOptions { deliveries_max: 0, ..defaults };
     if fit(name, defaults).is_ok() { defaults } else { unlimited }

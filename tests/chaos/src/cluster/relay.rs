@@ -114,7 +114,11 @@ impl Ledger {
         let numbers = Vec::from_iter(self.next..self.next + BATCH);
         self.next += BATCH;
         // Any request may fail during a fault.
-        let Ok(published) = self.client.publish(TOPIC, &batch_of(&numbers)) else { return Ok(()) };
+        let published = match self.client.publish(TOPIC, &batch_of(&numbers)) {
+            Ok(published) | Err(ringway_client::Error::PublishRefused(published)) => published,
+            Err(ringway_client::Error::Unheard) => Default::default(),
+            Err(_) => return Ok(()),
+        };
         if published.matched != ROUTES as u32 {
             return Err(format!("a binding of the relay is lost: {published:?}"));
         }

@@ -120,6 +120,7 @@ impl QueuePlan {
 
     pub(super) fn spread(&mut self, chance: &mut Chance) {
         self.options.spread = chance.between(2, GROWN.into()) as u16;
+        self.options.spread_order = SpreadOrder::Relaxed;
         match chance.below(3) {
             0 => self.options.spread_order = SpreadOrder::PerKey,
             1 => {

@@ -1,60 +1,48 @@
-"""The loop of a worker, which takes messages, extends their leases and settles them."""
+"""The loop of a worker, which takes messages and extends their leases."""
 
 from __future__ import annotations
 
 import logging
-import sys
 from contextlib import suppress
-from opcode import opmap
 
 from ringway.aio.intake import Intake
 from ringway.aio.message import Message
-from ringway.core import requests
-from ringway.early import Usage, Watch
-from ringway.errors import RingwayError
+from ringway.errors import RingwayError, Unsettled
 
 log = logging.getLogger("ringway")
-_EXECUTORS = ("concurrent.futures.", "multiprocessing.")
-"""Modules that ask for the next message before the work on the last one has ended."""
-_LOOPS = opmap["GET_ITER"], opmap["GET_AITER"]
-"""The instructions with which a ``for`` statement begins."""
+_UNSETTLED = (
+    "the loop of consume() asked for the next message before this one was settled: add the line "
+    "`async with message:` around the work in its body, or call ack(). Use work() for parallel "
+    "jobs, and take() for batches"
+)
 
 
 class Consumer:
     """Made by :meth:`Source.consume`. As a context manager it returns unsettled messages at its
     end.
 
-    Each ``for`` loop gets an iterator of its own, which acknowledges a message when the loop asks
-    for the next one. A loop that ends early drops its iterator, which returns the message to the
-    queue. Several threads or tasks may loop over one consumer.
+    Each ``for`` loop gets an iterator of its own, so several threads or tasks may loop over one
+    consumer. A loop that ends early drops its iterator, which returns the message to the queue.
     """
 
     def __init__(self, intake: Intake, is_loop: bool = False) -> None:
         self._intake = intake
         self._is_loop = is_loop
         self._shift = intake.shift
-        self._watch = Watch(intake.source)
         self._current: Message | None = None
 
     def __aiter__(self) -> Consumer:
-        caller = sys._getframe(1)
-        if str(caller.f_globals.get("__name__")).startswith(_EXECUTORS):
-            self._watch.warn()
-        if self._is_loop and self._current and caller.f_code.co_code[caller.f_lasti] in _LOOPS:
-            # Another `for` statement begins, so the last one was left within its body.
-            current, self._current = self._current, None
-            self._intake.give_back(current)
         self._shift = self._intake.shift
         return self if self._is_loop else Consumer(self._intake, is_loop=True)
 
     async def __anext__(self) -> Message:
-        self._finish()
+        last, self._current = self._current, None
+        if last is not None and self._intake.hand_over(last) and not last.settled:
+            await self._leave(last)
         self._current = await self._intake.next(self._shift if self._is_loop else None)
         if self._current is None:
             self._intake.give_back()
             raise StopAsyncIteration
-        if self._is_loop:
-            self._current.usage = Usage(self._watch)
         return self._current
 
     async def __aenter__(self) -> Consumer:
@@ -77,20 +65,19 @@ class Consumer:
         fetched in advance. :meth:`stop` lets a loop finish its message."""
         self._intake.close()
 
-    def _finish(self) -> None:
-        """Acknowledges the last message of a loop. After ``next()`` the program has to do that."""
-        current, self._current = self._current, None
-        if current is None or not self._intake.hand_over(current) or current.settled:
-            return
-        if not current.usage:
-            current.leave()
-            log.warning(
-                "%s comes again when its lease ends: it came from next(), and was not settled",
-                current,
-            )
-        elif current.may_be_acknowledged:
-            current.usage.note_passing(current)
-            self._intake.settle(current, "ack", requests.ack)
+    async def _leave(self, message: Message) -> None:
+        """Passes a message that is not settled. One from ``next()`` stays with the program."""
+        if not self._is_loop:
+            message.leave()
+        elif message.was_tried or message.lost:
+            log.warning("%s comes again: the program has failed to settle it", message)
+            message.give_back()
         else:
-            log.warning("%s is not acknowledged: the program has failed to settle it", current)
-            self._intake.nack(current)
+            self._intake.give_back()
+            # Each restart of the program would otherwise repeat the work on this message.
+            try:
+                await message.fail(_UNSETTLED, retry=False)
+            except RingwayError as error:
+                message.leave()
+                raise Unsettled(_UNSETTLED) from error
+            raise Unsettled(f"{_UNSETTLED}. Message {message.sequence} is a dead letter now")

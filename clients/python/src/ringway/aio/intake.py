@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections import deque
 from contextlib import suppress
 from functools import partial
@@ -12,28 +11,17 @@ from typing import TYPE_CHECKING
 
 from ringway.aio.absence import Absence
 from ringway.aio.carrier import Carrier
-from ringway.aio.message import How, Message, not_begun, settle
-from ringway.core import requests, settling
+from ringway.aio.message import Message, not_begun, settle, tell
+from ringway.core import settling
 from ringway.core.control import Limited
 from ringway.core.deadline import ANSWER_SECONDS
-from ringway.core.lease import Way
-from ringway.core.replies import Settled
 from ringway.core.requests import Request
-from ringway.core.ticket import Callback
 from ringway.engine import LIMITS_SECONDS, Engine
-from ringway.errors import (
-    DeadlineExceeded,
-    Draining,
-    NoSuchLease,
-    NoSuchQueue,
-    RingwayError,
-    Unreachable,
-)
+from ringway.errors import DeadlineExceeded, Draining, NoSuchLease, RingwayError, Unreachable
 
 if TYPE_CHECKING:
     from ringway.aio.source import Source
 
-log = logging.getLogger("ringway")
 TAKE_SECONDS = 20.0
 """The longest wait of one take."""
 POLL_SECONDS = 0.1
@@ -119,23 +107,11 @@ class Intake:
             while True:
                 leases.add(self._ahead.popleft().lease)
         for request in settling.unread(lease for lease in leases if not lease.lost):
-            self._send(request)
+            tell(self._carrier, request)
         begun = [message for message in messages if self.hand_over(message)]
         for message in sorted(begun, key=lambda message: message.sequence, reverse=True):
             if not message.settled:
-                self.nack(message)
-
-    def nack(self, message: Message) -> None:
-        """Returns a message. An outage of the queue for its result costs it no delivery."""
-        self.settle(message, "nack", not_begun if message.is_blocked else requests.nack)
-
-    def settle(self, message: Message, way: Way, how: How) -> None:
-        """Settles without waiting, and logs a failure."""
-        self._send(settle([message], way, how))
-
-    def _send(self, request: Request[Settled]) -> None:
-        """Requests on one queue keep their order, and closing waits for them."""
-        self._carrier.tell(self._carrier.engine.start, request, inf, Callback(_check, _failed))
+                message.give_back()
 
     async def _fetch(self, shift: Shift) -> bool:
         """Waits for messages, and returns whether some arrived. Raises if there is no server."""
@@ -189,7 +165,7 @@ class Intake:
                 kept.append(message)
                 keys.add(key)
             elif message.claim():
-                self.settle(message, "nack", not_begun)
+                tell(self._carrier, settle([message], "nack", not_begun))
         return kept
 
     async def _wait_max(self, shift: Shift, end: float) -> float:
@@ -224,13 +200,3 @@ def _keep(engine: Engine, messages: list[Message]) -> list[Message]:
         engine.fetched.add(messages[0].lease)
         engine.keep(messages[0].lease)
     return messages
-
-
-def _check(settled: Settled) -> None:
-    if settled.late:
-        log.warning("a lease had ended before its message was settled: it may come again")
-
-
-def _failed(error: Exception) -> None:
-    fate = "is gone with its queue" if isinstance(error, NoSuchQueue) else "will come again"
-    log.warning("a message was not settled and %s: %s", fate, error)

@@ -6,9 +6,10 @@ import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
+from math import inf
 from time import monotonic
 from traceback import format_exception, format_exception_only
-from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from ringway.aio.absence import Absence
 from ringway.aio.carrier import Carrier
@@ -20,7 +21,7 @@ from ringway.core.lease import Lease, Way
 from ringway.core.records import PAYLOAD_BYTES_MAX, NewMessage
 from ringway.core.replies import Delivered, Delivery, Settled, Transferred
 from ringway.core.requests import Request
-from ringway.early import Usage
+from ringway.core.ticket import Callback
 from ringway.errors import (
     Draining,
     Fate,
@@ -31,6 +32,7 @@ from ringway.errors import (
     NoSuchQueue,
     QueueGone,
     ResultLate,
+    RingwayError,
     Stale,
     TooLarge,
     Unsupported,
@@ -64,7 +66,11 @@ _SETTLED: dict[Way, str] = {
 
 
 class Message:
-    """A leased message. Settle it before the lease ends, or it is delivered again."""
+    """A leased message. Settle it before the lease ends, or it is delivered again.
+
+    ``async with message:`` calls :meth:`ack` at the end of its block, or :meth:`fail` with the
+    exception that leaves the block. It does neither if the block has settled the message.
+    """
 
     __slots__ = (
         "_carrier",
@@ -74,7 +80,6 @@ class Message:
         "is_blocked",
         "lease",
         "sequence",
-        "usage",
     )
 
     def __init__(self, carrier: Carrier, lease: Lease, position: int, delivered: Delivered) -> None:
@@ -88,22 +93,33 @@ class Message:
         """How often it was delivered, this time included."""
         self.is_blocked = False
         """Whether a Raft group without a majority has refused its result."""
-        self.usage: Usage | None = None
-        """What the program does with it, if it came from a loop of ``consume()``."""
 
     def __repr__(self) -> str:
         return f"<Message {self.sequence}, delivery {self.deliveries}, {self.size} bytes>"
 
-    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
-        self._note_reading()  # A pool of processes hides the error that follows.
-        return super().__reduce_ex__(protocol)
+    async def __aenter__(self) -> Message:
+        return self
+
+    async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if self.settled:
+            return
+        if error is None and self.lease.may_be_acknowledged(self._position):
+            await self.ack()
+        elif isinstance(error, Exception) and not self.is_blocked:
+            try:
+                await self.fail(error)
+            except RingwayError as refusal:  # It must not hide the error of the work.
+                self.leave()
+                _log_failure(refusal)
+        else:  # The block was interrupted, or has caught the error of another way to settle it.
+            with suppress(RingwayError):
+                self.give_back()
 
     @property
     def payload(self) -> bytes:
         """The payload. :class:`TooLarge` if it has more than 64 KiB; use :meth:`read` then."""
         if self._record.blob:
             raise TooLarge(f"this message has {self.size} bytes: use read() or chunks()")
-        self._note_reading()
         return self._record.payload
 
     @property
@@ -148,9 +164,9 @@ class Message:
         return not self.settled and (self.lease.lost or self._position in self.lease.missed)
 
     @property
-    def may_be_acknowledged(self) -> bool:
-        """Whether the program has not tried to answer, transfer, return or reject it."""
-        return self.lease.may_be_acknowledged(self._position)
+    def was_tried(self) -> bool:
+        """Whether the program has tried to settle it."""
+        return self.lease.was_tried(self._position)
 
     async def read(self) -> bytes:
         """The whole payload, of any size."""
@@ -158,7 +174,6 @@ class Message:
 
     async def chunks(self) -> AsyncIterator[bytes]:
         """The payload in chunks of up to 64 KiB, each of which is fetched when it is needed."""
-        self._note_reading()
         blob, offset = self._record.blob, 0
         if blob is None:
             yield self._record.payload
@@ -275,7 +290,7 @@ class Message:
         :class:`ringway.Stale`, which is a :class:`LeaseLost` too, if the lease has ended. Nothing
         was put then, unless the error's ``fate`` is unknown.
         """
-        # Also an attempt that fails early keeps a loop from acknowledging the message.
+        # Also an attempt that fails early keeps ``with`` from acknowledging the message.
         self.lease.intend({self._position}, "result")
         if not hasattr(to, "ask"):
             raise InvalidArgument(f"to is {to!r}: pass a queue, as client.open(name) returns it")
@@ -345,16 +360,17 @@ class Message:
         """Leaves it to the program to settle the message: the client stops extending its lease."""
         self.lease.leave(self._position)
 
-    def _note_reading(self) -> None:
-        if self.usage:
-            self.usage.note_reading()
+    def give_back(self) -> None:
+        """Returns it to the queue without waiting. An outage of the queue for its result costs it
+        no delivery."""
+        tell(self._carrier, settle([self], "nack", not_begun if self.is_blocked else requests.nack))
 
     async def _reply_by_transfer(self, result: bytes) -> Settled:
         """Answers with a server that does not know the request Finish."""
         headers = self.headers
         name = headers[REPLY_TO].decode()
         correlation = {CORRELATION: headers.get(CORRELATION, b"")}
-        answer = NewMessage(result, ttl=self._record.ttl, headers=correlation)
+        answer = NewMessage(result, ttl=self._record.ttl or None, headers=correlation)
         partition = self._carrier.engine.partition_of(name)
         queue = await self._carrier.call(requests.open_queue(name, partition))
         with suppress(Stale):
@@ -384,17 +400,12 @@ class Message:
     async def _settle(self, way: Way, how: How) -> None:
         if not self.lease.id:
             return  # It was acknowledged when it was sent.
-        if self.usage:
-            self.usage.note_settling()
-        # Also an attempt with a wrong argument keeps a loop from acknowledging the message.
+        # Also an attempt with a wrong argument keeps ``with`` from acknowledging the message.
         self.lease.intend({self._position}, way)
         if not self.settled and not (await self._ask(settle([self], way, how))).late:
             self.renew_lease()
         elif self.lease.ways.get(self._position) not in _FULFILLED[way]:
             raise self._late(LeaseLost)
-        elif self.usage and self.usage.number and way != "ack":
-            sentence = "%s does not come again: its loop has acknowledged it. Get batches by take()"
-            log.warning(sentence, self)
 
     async def _store(self, send: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Sends a result. It waits for an absent Raft group as long as for a server."""
@@ -432,6 +443,22 @@ def settle(messages: list[Message], way: Way, how: How) -> Request[Settled]:
     lease = messages[0].lease
     positions = {message._position for message in messages}
     return settling.noted(lease, positions, way, how(lease.queue, lease.id, positions))
+
+
+def tell(carrier: Carrier, request: Request[Settled]) -> None:
+    """Settles without waiting, and logs a failure. Requests on one queue keep their order, and
+    closing waits for them."""
+    carrier.tell(carrier.engine.start, request, inf, Callback(_log_lateness, _log_failure))
+
+
+def _log_lateness(settled: Settled) -> None:
+    if settled.late:
+        log.warning("a lease had ended before its message was settled: it may come again")
+
+
+def _log_failure(error: Exception) -> None:
+    fate = "is gone with its queue" if isinstance(error, NoSuchQueue) else "will come again"
+    log.warning("a message was not settled and %s: %s", fate, error)
 
 
 def not_begun(queue: int, lease: int, positions: Iterable[int]) -> Request[Settled]:

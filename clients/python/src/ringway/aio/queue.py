@@ -129,7 +129,7 @@ class Queue(Source, Scheduled):
         key: Text | None = None,
         delay: Seconds = 0,
         at: datetime | float | None = None,
-        ttl: Seconds = 0,
+        ttl: Seconds | None = None,
         priority: int = 0,
         dedup_id: Text | None = None,
         headers: Mapping[str, Text] | Iterable[tuple[str, Text]] = (),
@@ -152,7 +152,7 @@ class Queue(Source, Scheduled):
                 payload, blob = await store(self._carrier, self.ask, payload, timeout)
                 record = NewMessage(payload, *traits, blob, id, tenant).record()
                 return await self._put([record], dedup_id is not None, timeout)
-        is_plain = not (delay or ttl or priority or headers) and at is None
+        is_plain = not (delay or priority or headers) and at is None and ttl is None
         if is_plain and key is None and dedup_id is None and id is None and tenant is None:
             record = plain_record(payload)
             if timeout is None and (place := self._place) and (like := place.single_put):

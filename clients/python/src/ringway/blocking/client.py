@@ -15,7 +15,7 @@ from ringway.blocking.message import as_messages
 from ringway.blocking.queue import Queue
 from ringway.blocking.replying import Requester
 from ringway.core import arguments, requests
-from ringway.core.arguments import Seconds, Text, forever
+from ringway.core.arguments import Seconds, Text, forever, switch
 from ringway.core.control import FIRST_PARTITION, Schedule, read_schedule
 from ringway.core.options import OptionValues, patch_of
 from ringway.core.records import NewMessage
@@ -189,14 +189,22 @@ class Client:
         messages: Text | NewMessage | Iterable[Text | NewMessage],
         *,
         timeout: Seconds | None = None,
+        allow_partial: bool = False,
+        allow_unheard: bool = False,
     ) -> Published:
-        """Puts a message, or a batch, to every queue that is bound to this name."""
+        """Puts a message, or a batch, to every queue that is bound to this name.
+
+        :class:`ringway.PublishIncomplete` if a queue refuses it, unless ``allow_partial`` is set,
+        and if no queue stores it, unless ``allow_unheard`` is set.
+        """
+        allowed = switch(allow_partial, "allow_partial"), switch(allow_unheard, "allow_unheard")
         with self.carrier.long_put(), Reading(messages):
             records = [message.record() for message in as_messages(messages)]
             if not records:
                 raise InvalidArgument("messages is empty: there is nothing to publish")
             deadline = self.carrier.engine.deadline(timeout)
-            return self.bound.publish(requests.publish(name, records), deadline)
+            published = self.bound.publish(requests.publish(name, records), deadline)
+        return published.checked(name, *allowed)
 
     def stat(self) -> list[dict[str, int]]:
         """The figures of each shard by name; see docs/protocol-reference.md."""

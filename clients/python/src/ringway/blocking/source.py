@@ -135,10 +135,10 @@ class Source:
     ) -> Consumer:
         """An iterator over messages, for the loop of a worker.
 
-        A message is acknowledged when the ``for`` loop asks for the next one. In every other
-        case it is delivered again, unless the program has settled it. Its lease is extended while
-        the body runs. Do all the work in the body: ``list()`` and executors acknowledge messages
-        before their work, which causes a warning. :meth:`work` runs jobs in parallel.
+        Settle each message in the body of the loop, usually by ``with message:``. Its lease
+        is extended meanwhile. If the loop asks for the next message before that, the unsettled one
+        becomes a dead letter, and :class:`ringway.Unsettled` is raised. :meth:`work` runs jobs in
+        parallel.
 
         ``prefetch`` is the number of messages to fetch in advance. The loop ends after ``idle``
         seconds without a message, and raises if there is no server then. Without ``idle`` it waits
@@ -158,6 +158,7 @@ class Source:
         timeout: Seconds | str | None = None,
         drain: Seconds | str = 30,
         stop: Stop | None = None,
+        idle: Seconds | str | None = None,
     ) -> None:
         """Calls ``handle`` with a :class:`ringway.Job` for each message, ``concurrency`` at a time.
 
@@ -167,12 +168,13 @@ class Source:
 
         When the event ``stop`` is set, or without one at SIGTERM or SIGINT, no more jobs begin.
         This returns when the running ones have ended. After ``drain`` seconds they are cancelled.
+        It also returns after ``idle`` seconds without a job, and raises if it has no queue then.
         """
         # Most programs need neither the pool nor asyncio, which it imports.
         from ringway.blocking.working import Working
         from ringway.pool.settings import Settings
 
-        settings = Settings(concurrency, attempts, timeout, drain, stop)
+        settings = Settings(concurrency, attempts, timeout, drain, stop, idle)
         Working(self, self._carrier.pinned(), handle, settings).run()
 
     def subscribe(
@@ -220,8 +222,6 @@ class Source:
         whole = Settled(0, 0, 0)
         for _, of_one_lease in groupby(messages, lambda message: message.lease):
             together = list(of_one_lease)
-            if usage := together[0].usage:
-                usage.note_settling()
             try:
                 whole += self._carrier.call(settle(together, way, how))
                 together[0].renew_lease()

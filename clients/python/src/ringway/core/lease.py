@@ -106,6 +106,10 @@ class Lease:
             self._retried |= self._sent & positions
         self._sent |= positions
 
+    def was_tried(self, position: int) -> bool:
+        """Whether the program has tried to settle a message."""
+        return position in self._tried
+
     def may_be_acknowledged(self, position: int) -> bool:
         """Whether the program has not tried to settle a message in another way."""
         return self._tried.get(position, "ack") == "ack"

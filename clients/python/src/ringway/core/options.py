@@ -72,7 +72,7 @@ class Options:
     """The time without use after which the queue is deleted; 0 for never."""
     spread: int = 0
     """The number of shards over which the queue is spread."""
-    spread_order: SpreadOrder = "relaxed"
+    spread_order: SpreadOrder = "per-key"
     """The order of a spread queue."""
     level: Level | None = None
     """How safe messages are when a put returns. None leaves it to the server: replicated in a

@@ -63,4 +63,4 @@ def _body(first: bytes, made: float, queue: int, job: NewMessage, deadline: Dead
 
 def _record(job: NewMessage, deadline: Deadline) -> bytes:
     seconds = deadline.left()
-    return replace(job, ttl=0 if seconds == inf else seconds + 0.001).record()
+    return replace(job, ttl=None if seconds == inf else seconds + 0.001).record()

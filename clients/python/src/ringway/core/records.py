@@ -54,7 +54,7 @@ class NewMessage:
     key: Text | None = None
     delay: Seconds = 0
     at: datetime | float | None = None
-    ttl: Seconds = 0
+    ttl: Seconds | None = None
     priority: int = 0
     dedup_id: Text | None = None
     headers: Mapping[str, Text] | Iterable[tuple[str, Text]] = ()
@@ -90,7 +90,9 @@ class NewMessage:
             yield _attribute(_KEY, arguments.text(self.key, "key"))
         if self.delay and (delay := arguments.milliseconds(self.delay, "delay", arguments.U64)):
             yield _attribute(_DELAY, struct.pack("<Q", delay))
-        if self.ttl and (ttl := arguments.milliseconds(self.ttl, "ttl", arguments.U64)):
+        if self.ttl is not None:
+            if not (ttl := arguments.milliseconds(self.ttl, "ttl", arguments.U64)):
+                raise InvalidArgument("ttl is 0: pass None if the message is not to expire")
             yield _attribute(_TTL, struct.pack("<Q", ttl))
         if self.priority and (priority := arguments.whole(self.priority, "priority", 7)):
             yield _attribute(_PRIORITY, struct.pack("<B", priority))

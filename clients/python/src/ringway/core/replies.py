@@ -11,7 +11,7 @@ from ringway.core import figures
 from ringway.core.fields import Fields
 from ringway.core.options import Options, read_options
 from ringway.core.records import Record, read_record
-from ringway.errors import ProtocolBroken
+from ringway.errors import Fate, ProtocolBroken, PublishIncomplete
 
 T = TypeVar("T")
 Pause = Literal["nothing", "puts", "takes", "both"]
@@ -406,6 +406,20 @@ class Published(NamedTuple):
     matched: int
     stored: int
     refused: int
+
+    def checked(self, name: str, allow_partial: bool, allow_unheard: bool) -> Published:
+        """Raises unless the caller accepts this outcome."""
+        if (allow_partial or not self.refused) and (allow_unheard or self.stored):
+            return self
+        sentence = f"no queue is bound to {name}: bind one, or pass allow_unheard=True"
+        if self.matched:
+            sentence = (
+                f"{self.refused} of the {self.matched} queues that are bound to {name} refused the "
+                f"messages, and {self.stored} stored them: see whether they are full or paused"
+            )
+        error = PublishIncomplete(sentence, Fate.UNKNOWN if self.stored else Fate.REFUSED)
+        error.published = self
+        raise error
 
 
 class Removed(NamedTuple):

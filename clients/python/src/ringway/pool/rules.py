@@ -25,6 +25,7 @@ from ringway.engine import Engine, State
 from ringway.errors import (
     ClientClosed,
     ConnectionLost,
+    DeadlineExceeded,
     Fate,
     NoSuchQueue,
     Refused,
@@ -102,6 +103,8 @@ class Pool:
         """No job begins; no more jobs arrive; the handlers were told to stop."""
         self._last_chance: Timer | None = None
         self._caller: Waiter | None = None
+        self._idle_since = monotonic()
+        """When a job or a subscription has last begun or ended."""
 
     def begin(self) -> None:
         """Starts the timers."""
@@ -166,6 +169,7 @@ class Pool:
     # The subscription and its credit
 
     def _note_subscribed(self, _: Subscription) -> None:
+        self._idle_since = monotonic()
         if not self.has_subscribed:
             self.has_subscribed = True
             self.channel.spawn(self._watches.follow_cancellations())
@@ -182,6 +186,7 @@ class Pool:
                 if run.key and run.stage is Stage.RUNNING:
                     self._detached_keys[run.key] = run
         self._generation += 1
+        self._idle_since = monotonic()
         self._announced.clear()
         self._named.clear()
         self._changed(True)
@@ -458,6 +463,7 @@ class Pool:
         self._changed(run.stage is Stage.HELD or not self._is_attached(run))
         run.stage = Stage.OVER
         self._active.discard(run)
+        self._idle_since = monotonic()
         if self._runs.get(run.identity) is run:
             del self._runs[run.identity]
 
@@ -476,6 +482,14 @@ class Pool:
             self.end(ClientClosed("the client was closed"))
         elif (stop := self._settings.stop) is not None and stop.is_set():
             self.drain()
+        elif not self._active and not self._is_draining:
+            beyond = monotonic() - self._idle_since - self._settings.idle - limits.STOP_SECONDS
+            if beyond > 0 and self._feed and self._feed.id:
+                self.drain()
+            elif beyond > REQUEST_SECONDS:
+                self.end(
+                    DeadlineExceeded("work() cannot reach its queue: see the log for the cause")
+                )
 
     def _tick_later(self) -> None:
         self.channel.later(limits.REPORT_SECONDS, self._runner.through_loop, self._tick)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from typing import Any, Protocol
 
 from ringway.core import arguments
@@ -66,6 +67,7 @@ class Settings:
         timeout: Seconds | str | None,
         drain: Seconds | str,
         stop: Stop | None,
+        idle: Seconds | str | None,
     ) -> None:
         if stop is not None and not hasattr(stop, "is_set"):
             raise InvalidArgument(f"stop is {stop!r}: pass an Event of threading or asyncio")
@@ -74,3 +76,4 @@ class Settings:
         self.timeout = arguments.seconds(timeout, "timeout")
         self.drain = arguments.forever(drain, "drain")
         self.stop = stop
+        self.idle = inf if idle is None else arguments.forever(idle, "idle")

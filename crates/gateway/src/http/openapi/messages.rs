@@ -17,6 +17,7 @@ pub fn endpoints() -> Vec<Endpoint> {
         .content("text/event-stream", content(text()));
     let nack = settling().property("delay_ms", unsigned()).property("dead_letter", boolean());
     let conflict = "The lease has ended (Stale), or the result has no place to go (Conflict).";
+    let late = "The lease has ended, or a message was settled before (Stale).";
     let single = "Extends only this message, counted from 0. It gets a lease of its own.";
     let extension = lease()
         .property("lease_ms", unsigned())
@@ -38,11 +39,13 @@ pub fn endpoints() -> Vec<Endpoint> {
         endpoint("ack", "POST /v1/queues/{queue}/ack")
             .summary("Messages are done")
             .body(json(settling()))
-            .ok("What became of them.", settled()),
+            .ok("What became of them.", settled())
+            .status(409, refusal(late)),
         endpoint("nack", "POST /v1/queues/{queue}/nack")
             .summary("Messages are given back")
             .body(json(nack))
-            .ok("What became of them.", settled()),
+            .ok("What became of them.", settled())
+            .status(409, refusal(late)),
         endpoint("finish", "POST /v1/queues/{queue}/finish")
             .summary("Report the outcome of a job")
             .body(json(outcome()))
