@@ -231,7 +231,10 @@ func (r *runner) settle(s step) (ringway.Settlement, error) {
 func (s step) messages() (messages []ringway.Message) {
 	options := []ringway.PutOption{
 		ringway.Key(s.Key), ringway.DedupID(s.ID), ringway.Priority(s.Priority),
-		ringway.Delay(stretched(s.DelayMS)), ringway.TTL(stretched(s.TTLMS)),
+		ringway.Delay(stretched(s.DelayMS)),
+	}
+	if s.TTLMS > 0 {
+		options = append(options, ringway.TTL(stretched(s.TTLMS)))
 	}
 	for name, value := range s.Headers {
 		options = append(options, ringway.Header(name, value))

@@ -425,7 +425,7 @@ class Play:
             tenant=tenant,
             key=self._key,
             priority=PRIORITY if has("priority") else 0,
-            ttl=3600 if has("expiry") else 0,
+            ttl=3600 if has("expiry") else None,
             headers=headers,
         )
 

@@ -135,7 +135,7 @@ def messages(step: Step) -> list[ringway.NewMessage]:
             key=step.get("key"),
             priority=step.get("priority", 0),
             delay=step.get("delay_ms", 0) / 1000,
-            ttl=step.get("ttl_ms", 0) / 1000,
+            ttl=step.get("ttl_ms", 0) / 1000 or None,
             dedup_id=step.get("id"),
             headers=step.get("headers", {}),
         )

@@ -47,7 +47,9 @@ def replies_of(client: ringway.Client, job: Message) -> Queue:
     return client.open(job.headers["ringway-reply-to"].decode())
 
 
-def part(job: Message, payload: str, kind: str | None = None, ttl: float = 0) -> NewMessage:
+def part(
+    job: Message, payload: str, kind: str | None = None, ttl: float | None = None
+) -> NewMessage:
     headers = {"ringway-correlation": job.headers["ringway-correlation"]}
     headers |= {"ringway-part": kind.encode()} if kind else {}
     return NewMessage(payload, headers=headers, ttl=ttl)

@@ -84,7 +84,7 @@ def test_an_expired_job_ends_although_its_letter_has_no_room(
     queue, letters = with_full_letters(client, name)
     queue.alter(dead_letter_expired=True, ttl=0.05 if of_queue else 600)
     for it in "a", "b":
-        queue.put(it, id=it, key="customer", ttl=0 if of_queue else 0.05)
+        queue.put(it, id=it, key="customer", ttl=None if of_queue else 0.05)
     assert [queue.job(it).wait(PATIENCE).state for it in "ab"] == ["dead", "dead"]
     assert [take_and_ack(letters) for _ in range(3)] == [b"earlier", b"a", b"b"]
     assert (queue.stat()["messages"], queue.stat()["expired"]) == (0, 2)

@@ -136,14 +136,18 @@ fn instances_end_although_they_have_more_than_the_budget() {
     while worker.ran.len() < 1_050 {
         worker.work(&server, &client, "a", 300);
     }
-    data.kill(server);
+    // After a crash, the workflow might not know the last step that it has sent.
+    let steps = client.open("b").expect("defined");
+    until("all are sent", || client.stat_queue(steps).is_ok_and(|it| it.sum("ready") == 1_050));
+    worker.come_late(&server, &["a"]);
+    server.signal("TERM");
+    assert!(server.ended().0.success());
     let mut server = data.serve(&FLAGS);
     worker.memory_kib_max = (64 + 3 * 16) << 10;
     server.next_line_with("all puts and new connections");
     // The only worker would otherwise keep a step whose result has to wait for other instances.
     let client = server.client();
-    let steps = client.open("b").expect("restored");
-    until("steps are recalled", || client.stat_queue(steps).is_ok_and(|it| it.sum("ready") < 3));
+    until("steps are recalled", || client.stat_queue(steps).is_ok_and(|it| it.sum("ready") == 1));
     worker.drain(&server, &["a", "b", "c"]);
 }
 
@@ -210,7 +214,7 @@ fn children_that_wait_for_room_do_not_keep_their_parents_from_leading() {
     for number in 0..8 {
         let flow = client.workflow(&format!("flow{number}"));
         flow.define(&chain(&["a", "child.flow", "c"])).expect("defined");
-        (0..100).for_each(|it| _ = flow.start(&it.to_string(), b"").expect("begun"));
+        (0..100).for_each(|it| _ = flow.start(&format!("{number}-{it}"), b"").expect("begun"));
     }
     worker.come_late(&server, &["a"]);
     while worker.ran.len() < 4 * 800 {

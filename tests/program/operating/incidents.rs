@@ -140,7 +140,9 @@ fn a_forgotten_group() {
     }
     shell(&server, "ringway queue take jobs --ack; ringway queue take jobs --ack").well();
     std::thread::sleep(Duration::from_secs(59));
-    run_remedy(&server, &reported(&server, "stuck", "group audit of jobs has 2 waiting messages"));
+    let entry = reported(&server, "stuck", "group audit of jobs has 2 waiting messages");
+    // At a terminal, the command asks first.
+    shell(&server, &format!("{} --yes", entry["command"].as_str().expect("it has one"))).well();
     first_entry(&server, None);
 }
 

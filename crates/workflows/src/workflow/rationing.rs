@@ -276,7 +276,9 @@ impl Rationing {
     /// Returns true if the queues have too many steps of a rank. The results of last steps end
     /// their instances, so these may stay.
     fn has_excess(&self, rank: Rank) -> bool {
-        let most = 2 * self.window(rank) + if self.rivals == 0 { 2 } else { 0 };
+        // Without any room, such a step would keep a worker from reaching that of the leader.
+        let is_tolerant = self.rivals == 0 && self.room.free_bytes > 0;
+        let most = 2 * self.window(rank) + if is_tolerant { 2 } else { 0 };
         !rank.is_last() && self.out.get(&rank).is_some_and(|it| *it > most)
     }
 }

@@ -364,7 +364,9 @@ class Message:
     def give_back(self) -> None:
         """Returns it to the queue without waiting. An outage of the queue for its result costs it
         no delivery."""
-        tell(self._carrier, settle([self], "nack", not_begun if self.is_blocked else requests.nack))
+        # The request of a cancelled call may still settle it first.
+        may_be_late, how = self.was_tried, not_begun if self.is_blocked else requests.nack
+        tell(self._carrier, settle([self], "nack", how), may_be_late)
 
     def _reply_by_transfer(self, result: bytes) -> Settled:
         """Answers with a server that does not know the request Finish."""
@@ -446,14 +448,15 @@ def settle(messages: list[Message], way: Way, how: How) -> Request[Settled]:
     return settling.noted(lease, positions, way, how(lease.queue, lease.id, positions))
 
 
-def tell(carrier: Carrier, request: Request[Settled]) -> None:
+def tell(carrier: Carrier, request: Request[Settled], may_be_late: bool = False) -> None:
     """Settles without waiting, and logs a failure. Requests on one queue keep their order, and
     closing waits for them."""
-    carrier.tell(carrier.engine.start, request, inf, Callback(_log_lateness, _log_failure))
+    callback = Callback(partial(_log_lateness, may_be_late), _log_failure)
+    carrier.tell(carrier.engine.start, request, inf, callback)
 
 
-def _log_lateness(settled: Settled) -> None:
-    if settled.late:
+def _log_lateness(is_expected: bool, settled: Settled) -> None:
+    if settled.late and not is_expected:
         log.warning("a lease had ended before its message was settled: it may come again")
 
 
