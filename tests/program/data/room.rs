@@ -65,6 +65,7 @@ pub fn on_volume(data: &Data, options: &str) -> Command {
     let mut command = without_settings(Command::new("unshare"));
     command.args(["--map-root-user", "--mount", "sh", "-c", &line, "sh"]);
     command.arg(env!("CARGO_BIN_EXE_ringway")).env("RINGWAY_DATA", data.path());
+    command.env_remove("RINGWAY_IN_MEMORY");
     command
 }
 

@@ -98,6 +98,7 @@ class Case(unittest.TestCase):
 
     @classmethod
     def serve(cls, flags):
+        flags += "" if "--data" in flags else " --in-memory"
         return cls.spawn(PROGRAM, "serve", "--spin=0s", *flags.split(), cwd=cls.folder)
 
     @classmethod

@@ -16,7 +16,6 @@ fn run(tests: &str, query: bool) {
         .env_clear()
         .envs(std::env::vars_os().filter(|(name, _)| PASSED_ON.iter().any(|it| name == it)))
         .env("RINGWAY", env!("CARGO_BIN_EXE_ringway"))
-        .env("RINGWAY_IN_MEMORY", "true")
         .env("NODE_PATH", format!("{ROOT}/target/sqs/node_modules"))
         .env("PYTHONPYCACHEPREFIX", format!("{ROOT}/target/sqs/cache"))
         .envs(query.then(|| ("PYTHONPATH", format!("{ROOT}/target/sqs/query"))))
