@@ -329,23 +329,24 @@ async fn work(arguments: WorkArguments) -> Outcome {
     Ok(())
 }
 
-/// Finds a queue. With `creates`, it creates a missing one if the user may do that, but only until
-/// it has found the queue once: a queue that was deleted must not return without its options.
+/// Finds a queue. With `creates`, it declares the queue if the user may do that, but only until it
+/// has found it once: a queue that was deleted must not return without its options. The client
+/// repeats the declaration after a restart that has lost the queues.
 fn finder(client: Client, creates: bool) -> Finder {
     let creates = Arc::new(AtomicBool::new(creates));
     let find = move |client: Client, creates: Arc<AtomicBool>, name: String| async move {
-        let found = match client.open(&name).await {
-            Err(error) if error.code() == Some(Code::NoSuchQueue) && creates.load(Relaxed) => {
-                match client.declare_new(&name, None).await {
-                    Err(refusal) if refusal.code() == Some(Code::Forbidden) => Err(error),
-                    Ok((queue, true)) => {
-                        log::info!("created the missing queue {name}, with the default options");
-                        Ok(queue)
-                    }
-                    declared => declared.map(|(queue, _)| queue),
-                }
+        let opened = client.open(&name).await;
+        let may_exist = opened.as_ref().err().is_none_or(|it| it.code() == Some(Code::NoSuchQueue));
+        if !may_exist || !creates.load(Relaxed) {
+            return opened;
+        }
+        let found = match client.declare_new(&name, None).await {
+            Ok((queue, true)) => {
+                log::info!("created the missing queue {name}, with the default options");
+                Ok(queue)
             }
-            opened => opened,
+            Err(refusal) if opened.is_ok() || refusal.code() == Some(Code::Forbidden) => opened,
+            declared => declared.map(|(queue, _)| queue),
         };
         found.inspect(|_| creates.store(false, Relaxed))
     };
