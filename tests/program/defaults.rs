@@ -8,7 +8,7 @@ use ringway_client::{Batch, Client, Code, Error, NewMessage, QueueOptions, Sprea
 
 use crate::command::{Finished, Server, free_address, ringway, run_with_input};
 
-/// The program of a user with this home, who has said nothing about storage.
+/// Returns a command with this home directory, and without any setting for storage.
 fn at_home(home: &Path) -> Command {
     let mut command = ringway();
     command.env("RINGWAY_IN_MEMORY", "").env_remove("XDG_STATE_HOME").env("HOME", home);
