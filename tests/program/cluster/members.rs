@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use serde_json::Value;
+
 use super::{Cluster, ask, until};
 use crate::command::{Server, run};
 
@@ -17,9 +19,17 @@ fn all_hosts_are_replaced_under_load() {
         until("it knows", || cluster.ask(0, "ls").stderr.contains("has left its cluster"));
         more();
         // A host that has lost its disk.
+        let ids = |status: &str| -> Vec<String> {
+            let status: Value = serde_json::from_str(status).expect("a document");
+            let members = status["members"].as_array().expect("a list");
+            members.iter().map(|member| member["id"].to_string()).collect()
+        };
+        let before = ids(&cluster.ask(3, "ls --json").well());
         cluster.erase(1);
         cluster.start(1);
-        assert_eq!(cluster.ask(1, &format!("join {}", cluster.ip(3))).well().lines().count(), 3);
+        let after = ids(&cluster.ask(1, &format!("join {} --json", cluster.ip(3))).well());
+        assert_eq!(after.len(), 3);
+        assert_eq!(after[..2], before[1..], "the host has taken the place of its former self");
         more();
         // In two steps, and at its own request.
         cluster.start(4);

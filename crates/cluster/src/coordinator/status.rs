@@ -2,6 +2,7 @@
 
 use super::forming::{forming_problem, obstacle};
 use super::health::Health;
+use super::membership::as_voter;
 use super::moves::moves;
 use super::survey::{group_count, reports, stored_groups, why_absent};
 use crate::limits::{MAJORITY_TICKS, SILENT_TICKS};
@@ -54,7 +55,12 @@ pub fn ailment(node: &Node) -> Option<Rejection> {
 pub fn status(node: &Node, health: &Health, lacks_group_leader: bool) -> ClusterStatus {
     let leader = node.leader().and_then(|leader| node.address_of(leader));
     let is_member = node.roster().cluster != 0 && node.excluded() != Some(REMOVED);
-    let members = node.roster().members.iter().filter(|_| is_member);
+    // A host that catches up has earlier rosters at first. In those, the member with its address
+    // can be the one that it replaces.
+    let is_unlisted =
+        node.roster().member(node.id()).is_none() && !node.roster().removed.contains(&node.id());
+    let unlisted = is_unlisted.then(|| Member { is_voter: false, ..as_voter(node) });
+    let members = node.roster().members.iter().chain(&unlisted).filter(|_| is_member);
     ClusterStatus {
         host: node.config().address.clone(),
         problem: match leader {
