@@ -56,6 +56,9 @@ impl Store {
         }
         self.shed_applied();
         changed.into_iter().for_each(|queue| self.complete_index(queue));
+        while !self.discarded.is_empty() {
+            self.discarded.free_some();
+        }
         Ok(())
     }
 

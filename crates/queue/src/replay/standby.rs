@@ -37,8 +37,17 @@ impl Store {
         now: Now,
         scratch: &mut Scratch,
     ) {
-        let (queue, changes) = (self.catalog.at_mut(slot), &mut self.segments.changes);
+        let queue = self.catalog.at_mut(slot);
+        // The leader admits groups and puts by the size of its tables, which it shrinks here too.
+        let is_standby = self.segments.changes.is_standby;
+        if is_standby {
+            queue.rest(&mut self.segments, &mut self.discarded);
+        }
         queue.note_tags(records.tags());
+        if is_standby {
+            queue.review_tenants(&self.segments, records.count(), &mut self.discarded);
+        }
+        let changes = &mut self.segments.changes;
         queue.gather(records, now, scratch, changes.is_standby);
         if !changes.is_standby && records.tags().meets(Tags::KEY | Tags::SESSION) {
             changes.keyed.insert(slot);

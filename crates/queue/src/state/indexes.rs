@@ -16,8 +16,9 @@ use crate::log::share::Bytes;
 
 /// Bytes of the name of a key or tenant, with its place in a table that is growing.
 const NAME_BYTES: u64 = 36;
-/// Bytes that a group needs for each key, and for a message that is set aside.
-const KEY_BYTES: u64 = 16;
+/// Bytes that a group needs for the state and the holder of each key, and for a message that is set
+/// aside.
+const KEY_BYTES: u64 = 24;
 const ASIDE_BYTES: u64 = 80;
 /// Bytes that it needs for each message while tenants take turns, and for each tenant.
 const ENTRY_BYTES: u64 = 28;

@@ -55,3 +55,26 @@ fn the_turns_of_tenants_continue_without_those_that_are_over() {
     served.sort();
     assert_eq!(served, ["a", "b", "c", "d"]);
 }
+
+#[test]
+fn a_standby_forgets_the_keys_of_a_burst_when_its_leader_does() {
+    let mut shop = Shop::new("");
+    let put_keys = |shop: &mut Shop, count: u32| {
+        for key in (0..count).map(|it| it.to_string()) {
+            shop.put("p", &[Attribute::Key(key.as_bytes())], 1).unwrap();
+        }
+    };
+    put_keys(&mut shop, 2 * MESSAGES);
+    for _ in 0..2 * MESSAGES / 500 {
+        let (lease, _) = shop.take(500);
+        assert_eq!(shop.stage.ack(shop.queue, lease, &[(0, 500)]).settled, 500);
+    }
+    put_keys(&mut shop, 100);
+    shop.end_entry();
+    let mut standby = Stage::durable().store;
+    standby.stand_by();
+    shop.entries().iter().for_each(|changes| standby.apply(changes).unwrap());
+    standby.count_all();
+    let bytes = standby.needed_bytes(shop.queue).unwrap();
+    assert!(bytes < u64::from(MESSAGES), "{bytes} bytes for 100 messages");
+}
