@@ -70,12 +70,6 @@ func (q *Queue) gather(ctx context.Context, m *Message) (Receipt, error) {
 	if err != nil {
 		return Receipt{}, err
 	}
-	if m.traits&hasDedupID != 0 {
-		if err := q.checkDedupID(ctx, m); err != nil {
-			return Receipt{}, err
-		}
-		found = q.found.Load()
-	}
 	var kind batchKind
 	if found.choosesPart(m.traits) {
 		kind = batchKind{true, m.traits&hasDedupID != 0}

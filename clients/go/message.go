@@ -62,8 +62,8 @@ func NewMessage(payload []byte, options ...PutOption) Message {
 // Key keeps the messages with this key in order: a group has one of them in flight at a time.
 func Key(key string) PutOption { return func(m *Message) { m.text(wire.TagKey, key, hasKey) } }
 
-// DedupID identifies a message, so that a queue with [QueueDedup] stores it once. A put to a queue
-// without that option fails with [ErrInvalidOption].
+// DedupID identifies a message, so that the queue stores it once within ten minutes, or within its
+// [QueueDedup]. Another message with this id fails with [ErrConflict].
 func DedupID(id string) PutOption {
 	return func(m *Message) { m.text(wire.TagDedupID, id, hasDedupID) }
 }
@@ -107,7 +107,12 @@ func TTL(d time.Duration) PutOption {
 // may be empty or binary. Names that begin with "ringway-" are reserved.
 func Header(name, value string) PutOption { return func(m *Message) { m.header(name, value) } }
 
-// JobID names a job. While the job is unfinished, a put with the same id stores nothing.
+// KeepEarlier lets the put drop a message whose [JobID] or [DedupID] is known, in place of failing
+// with [ErrConflict].
+func KeepEarlier() PutOption { return label("ringway-keep-earlier", "1") }
+
+// JobID names a job. While the job is unfinished, a repeat stores nothing. A put with another
+// payload, key or headers fails with [ErrConflict], and so does one from the job's worker.
 // Only the ids that the server assigns begin with "@".
 func JobID(id string) PutOption {
 	if strings.HasPrefix(id, "@") {

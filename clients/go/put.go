@@ -101,9 +101,6 @@ func (q *Queue) PutFrom(
 		}
 		return q.gather(ctx, &m)
 	}
-	if err := q.checkDedupID(ctx, &m); err != nil {
-		return Receipt{}, err
-	}
 	var batch records
 	long, err := q.upload(ctx, payload, length)
 	if err == nil {
@@ -123,11 +120,6 @@ func (q *Queue) PutFrom(
 func (q *Queue) encode(ctx context.Context, batch *records, messages []Message) (err error) {
 	for i := range messages {
 		m, long := &messages[i], blob{}
-		if m.traits&hasDedupID != 0 {
-			if err := q.checkDedupID(ctx, m); err != nil {
-				return aboutMessage(err, i, messages)
-			}
-		}
 		if len(m.Payload) > payloadBytesMax && m.check() == nil {
 			for range uploadsMax {
 				long, err = q.upload(ctx, bytes.NewReader(m.Payload), int64(len(m.Payload)))
@@ -144,26 +136,6 @@ func (q *Queue) encode(ctx context.Context, batch *records, messages []Message) 
 		}
 	}
 	return nil
-}
-
-// checkDedupID refuses an id that the server would ignore.
-func (q *Queue) checkDedupID(ctx context.Context, m *Message) error {
-	if found := q.found.Load(); m.traits&hasDedupID == 0 || found != nil && found.DedupMS > 0 {
-		return nil
-	}
-	// Such an id names the outcome of a job, which needs no window.
-	if bytes.HasPrefix(m.asRecord().attribute(wire.TagDedupID), []byte("ringway-after-")) {
-		return nil
-	}
-	// The queue may have been altered a moment ago.
-	found, err := with(ctx, q, func(found *foundQueue) (*foundQueue, error) {
-		return q.describe(ctx, found.id)
-	})
-	if err == nil && found.DedupMS == 0 {
-		return refusal(ErrInvalidOption,
-			"the queue %q would ignore the DedupID: give it the option QueueDedup", q.name)
-	}
-	return err
 }
 
 // source has the records of a put.

@@ -40,7 +40,7 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 		ringway.Priority(8), ringway.Priority(-1), ringway.TTL(-1), ringway.Key(long + long),
 		ringway.Header("", "v"), ringway.Header(long, ""), ringway.Header("n", long+long),
 		ringway.AttemptsMax(-1), ringway.JobID("a\nb"), ringway.JobID("@bob"),
-		ringway.DedupID("the queue has no window"), ringway.Delay(200 * 365 * 24 * time.Hour),
+		ringway.Delay(200 * 365 * 24 * time.Hour),
 	} {
 		is(t, errorOf(q.Put(ctx, nil, option)), ringway.ErrInvalidOption)
 		err := errorOf(q.PutBatch(ctx, []ringway.Message{{}, ringway.NewMessage(nil, option), {}}))
@@ -65,9 +65,6 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 	is(t, errorOf(client.Open(ctx, newName())), ringway.ErrNoSuchQueue)
 	contains(t, errorOf(client.Queue("missing").Put(ctx, nil)).Error(), `queue "missing"`)
 	equal(t, stats(ctx, t, q).Puts, 0)
-
-	check(t, client.Queue(q.Name()).Alter(ctx, ringway.QueueDedup(time.Hour)))
-	put(ctx, t, q, "", ringway.DedupID("the queue has a window now"))
 }
 
 func TestConcurrentPutsHaveTheirOwnResults(t *testing.T) {
@@ -81,12 +78,17 @@ func TestConcurrentPutsHaveTheirOwnResults(t *testing.T) {
 			{ringway.JobID("a\nb")}, {ringway.DedupID(fmt.Sprint(i % 10))},
 			{ringway.Priority(i % 8)},
 		}[i%3]
+		if i%2 == 0 {
+			options = append(options, ringway.KeepEarlier())
+		}
 		receipts[i], errs[i] = q.Put(ctx, []byte(fmt.Sprint(i)), options...)
 	})
 	stored := map[uint64]string{}
 	for i, err := range errs {
 		if i%3 == 0 {
 			is(t, err, ringway.ErrInvalidOption)
+		} else if i%6 == 1 && err != nil {
+			is(t, err, ringway.ErrConflict)
 		} else if check(t, err); !receipts[i].Duplicate {
 			stored[receipts[i].Sequence] = fmt.Sprint(i)
 		}

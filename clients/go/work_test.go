@@ -108,8 +108,7 @@ func TestWorkKeepsItsConcurrencyAndTheOrderOfKeys(t *testing.T) {
 func TestEachEndOfAHandler(t *testing.T) {
 	ctx := begin(t)
 	client := connect(t, shared.Address)
-	q := must(client.Declare(ctx, newName(), tracked, ringway.QueueBackoff(time.Millisecond),
-		ringway.QueueDeliveriesMax(1)))(t)
+	q := must(client.Declare(ctx, newName(), tracked, ringway.QueueBackoff(time.Millisecond)))(t)
 	var postponed atomic.Int64
 	work(ctx, t, q, 4, func(_ context.Context, job *ringway.Job) error {
 		switch job.ID() {

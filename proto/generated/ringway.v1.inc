@@ -701,10 +701,10 @@ pub struct QueueDefinition {
     /// Double the back-off with each delivery, up to this.
     #[prost(uint32, optional, tag = "12")]
     pub backoff_max_ms: ::core::option::Option<u32>,
-    /// How long a put is remembered to know its repeat.
+    /// How long a put is remembered to know its repeat; 0 remembers only deduplication ids, for 10m.
     #[prost(uint32, optional, tag = "13")]
     pub dedup_ms: ::core::option::Option<u32>,
-    /// How many messages are remembered at most; 0 for a million.
+    /// Forget the oldest ids early beyond this number; 0 for no limit.
     #[prost(uint32, optional, tag = "14")]
     pub dedup_max: ::core::option::Option<u32>,
     /// How long messages are kept that are done, to replay them.

@@ -57,7 +57,9 @@ fn an_instance_can_be_followed_mended_and_ended() {
     let _folder = defined(&server);
     let (_, printed, _) = flow(&server, &["start", "order", "--id", "4711", "{}"]);
     assert_eq!(printed, "4711\n");
-    let (_, printed, said) = flow(&server, &["start", "order", "--id", "4711", "[]"]);
+    let (_, _, said) = flow(&server, &["start", "order", "--id", "4711", "[]"]);
+    assert!(said.contains("another input"), "{said}");
+    let (_, printed, said) = flow(&server, &["start", "order", "--id", "4711", "{}"]);
     assert!(printed == "4711\n" && said.contains("is there already"), "{printed} {said}");
     let (_, shown, _) = flow(&server, &["show", "4711"]);
     assert!(shown.starts_with("order 4711: running, started 20"), "{shown}");

@@ -32,7 +32,7 @@ const QUEUE_LAYERS: &[&[&str]] = &[
     &["state"],
     &["log"],
     &["containers"],
-    &["limits", "origin", "clock", "partitions"],
+    &["limits", "origin", "clock", "checksum", "partitions"],
     &["trials"],
 ];
 

@@ -41,15 +41,6 @@ impl Target {
             found => found,
         };
         let queue = queue.map_err(trouble)?;
-        if let Ok(described) = client.describe(queue).await
-            && described.options.dedup_ms == 0
-        {
-            log::warn!(
-                "{}: {name} stores messages twice that are read again; to prevent that: \
-                 ringway queue alter {name} --dedup 1h",
-                bridge.name
-            );
-        }
         Ok(Self { client, queue, name: name.to_owned() })
     }
 

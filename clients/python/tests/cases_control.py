@@ -12,7 +12,7 @@ from ringway.aio import Client
 async def case_the_life_of_a_job(client: Client, name: str) -> None:
     queue = await client.declare(name, track="1h")
     placed, job = await queue.put(b"x", id=7, tenant="tü", delay=3600), queue.job(7)
-    again = await queue.put(b"y", id="7", headers={"ringway-id": "copied"})
+    again = await queue.put(b"y", id="7", headers={"ringway-id": "copied"}, keep_earlier=True)
     assert again.duplicate and again.sequence == placed.sequence
     with pytest.raises(ringway.DeadlineExceeded, match="still scheduled"):
         await job.result(0.01)

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 ATTEMPTS = ("header attempts", "task attempts", "pool attempts", "queue attempts")
-"""The places that can limit attempts. The first one that is set decides."""
+"""The places that can limit attempts. The first one that is set decides, up to the last one."""
 ATTEMPTS_DEFAULT = 16
 FEATURES = (
     *("id", "tracking", "tenant", "limit", "key", "priority", "expiry", "group"),
@@ -38,7 +38,10 @@ class Setup:
 
     @property
     def attempts_max(self) -> int:
-        return next((self.attempts[it] for it in ATTEMPTS if self.has(it)), ATTEMPTS_DEFAULT)
+        limit = next((self.attempts[it] for it in ATTEMPTS if self.has(it)), ATTEMPTS_DEFAULT)
+        if self.has("queue attempts") and not self.is_resent:
+            return min(limit, self.attempts["queue attempts"])
+        return limit
 
     @property
     def has_id(self) -> bool:

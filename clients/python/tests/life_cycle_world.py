@@ -21,7 +21,6 @@ from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
 from life_cycle_model import (
-    ATTEMPTS_DEFAULT,
     FAILURES,
     KEY,
     PRIORITY,
@@ -294,7 +293,7 @@ class Play:
     def _declare(self) -> None:
         client, has, attempts = self.world.client, self.has, self.setup.attempts
         options: dict[str, Any] = {"backoff": 0.01, "when_full": "drop-oldest"}
-        options["deliveries_max"] = attempts.get("queue attempts", ATTEMPTS_DEFAULT)
+        options["deliveries_max"] = attempts.get("queue attempts")
         if has("tracking"):
             options["track"] = "1h"
         if has("limit"):
@@ -427,6 +426,8 @@ class Play:
             priority=PRIORITY if has("priority") else 0,
             ttl=3600 if has("expiry") else None,
             headers=headers,
+            # The run of a schedule has other headers.
+            keep_earlier=has("schedule"),
         )
 
     def _start_pool(self) -> None:

@@ -24,7 +24,7 @@ Mode = tuple[str, ...]
 
 
 class Pool:
-    """Runs a function in a folder, on a queue whose jobs get one attempt."""
+    """Runs a function in a folder, on a queue whose jobs get one attempt unless it has retries."""
 
     def __init__(
         self,
@@ -33,9 +33,10 @@ class Pool:
         name: str,
         folder: Path,
         function: str = "tasks:handle",
+        has_retries: bool = False,
     ) -> None:
         self.folder = folder
-        self.queue = client.declare(name, deliveries_max=1)
+        self.queue = client.declare(name) if has_retries else client.declare(name, deliveries_max=1)
         self._command = [PROGRAM, "work", name, "--address", address, "--python", function]
         self._log = folder / "pool.log"
         self.process: subprocess.Popen[bytes] | None = None

@@ -52,8 +52,8 @@ def handle(job):
 """
 
 
-def start_tasks(pool: Pool, *flags: str, code: str = TASKS) -> None:
-    pool.queue.alter(deliveries_max=2, backoff=0.01, track="1h")
+def start_tasks(pool: Pool, *flags: str, code: str = TASKS, ceiling: int = 2) -> None:
+    pool.queue.alter(deliveries_max=ceiling, backoff=0.01, track="1h")
     pool.start(code, *flags, workers=2, QUEUE=pool.queue.name)
 
 
@@ -81,18 +81,19 @@ def begun(pool: Pool) -> list[str]:
 
 @both_modes
 @pytest.mark.parametrize("code", [TASKS, TASKS + WRAPPER], ids=["direct", "wrapped"])
-def test_a_task_has_its_own_limit_also_above_that_of_the_queue(
+def test_a_task_has_its_own_limit_up_to_that_of_the_queue(
     pool: Pool, mode: Mode, code: str
 ) -> None:
-    start_tasks(pool, *mode, code=code)
+    start_tasks(pool, *mode, code=code, ceiling=5)
     assert runs(pool, "once", "crash") == 1
     assert runs(pool, "four_times", "raise") == 4
-    assert runs(pool, "unlimited", "raise") == 2
+    assert runs(pool, "unlimited", "raise") == 5
+    assert runs(pool, "once", "raise", attempts=9) == 5
 
 
 @pytest.mark.parametrize("end", ["raise", "crash"])
 def test_the_order_of_limits_is_header_task_pool_queue(pool: Pool, end: str) -> None:
-    start_tasks(pool, "--deliveries-max", "3")
+    start_tasks(pool, "--deliveries-max", "3", ceiling=9)
     assert runs(pool, "once", end, attempts=5) == 5
     assert runs(pool, "four_times", end, attempts=1) == 1
     assert runs(pool, "once", end) == 1
@@ -100,8 +101,8 @@ def test_the_order_of_limits_is_header_task_pool_queue(pool: Pool, end: str) -> 
     assert runs(pool, "unlimited", end) == 3
 
 
-def test_a_header_replaces_the_limit_of_the_queue(client: ringway.Client, name: str) -> None:
-    queue = client.declare(name, deliveries_max=1)
+def test_a_header_lowers_the_limit_of_the_queue(client: ringway.Client, name: str) -> None:
+    queue = client.declare(name, deliveries_max=9)
     queue.put(id="job", headers={"ringway-attempts": "3"})
     for _ in range(3):
         take(queue).nack(0)
@@ -338,7 +339,7 @@ def handle(job):
 """
     name, files = pool.queue.name, [f"runs-{number}" for number in range(16)]
     pool.queue.delete()
-    queue = client.declare(name, spread=2, deliveries_max=1, backoff=0.01)
+    queue = client.declare(name, spread=2, backoff=0.01)
     for file in files:
         queue.put(file, key=file)
     pool.start(code, "--deliveries-max", "2")

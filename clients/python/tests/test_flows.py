@@ -44,7 +44,7 @@ def test_failures_signals_and_timeouts(address: str, name: str) -> None:
             flow.define("[a]\nqueue = 'q'\nafter = 'b'")
         flow.define(f"[a]\nqueue = '{name}'\n[ok]\nsignal = true\nafter = 'a'")
         run = flow.start(b"\xff", id="one")
-        assert run.was_started and not flow.start(id="one").was_started
+        assert run.was_started and not flow.start(b"\xff", id="one").was_started
         assert run.state().payload == b"\xff"
         with pytest.raises(ringway.DeadlineExceeded):
             run.wait(timeout=0.05)
@@ -76,6 +76,8 @@ def test_a_new_definition_while_ten_thousand_instances_run(address: str, name: s
             client.open(f"{name}.flow").put_many([b""] * 1_000)
         charge = client.open(name)
         first = charge.take(wait=10, acknowledged=True)
+        # A start that still waits would get the new definition.
+        until(lambda: client.open(f"{name}.flow").stat()["messages"] == 0, PATIENCE)
         assert flow.define(f"[charge]\nqueue='{name}'\n{mail}") == 2
         assert flow.start(id="new").was_started
 
@@ -127,7 +129,9 @@ def test_a_repeat_within_a_batch_of_starts_is_a_duplicate(address: str, name: st
     with ringway.connect(address) as client:
         (flow := client.flow(name)).define("[a]\nsignal = true")
         starts = client.open(f"{name}.flow")
-        placed = starts.put_many(ringway.NewMessage(payload, key="one") for payload in "abc")
+        with pytest.raises(ringway.Conflict):
+            starts.put_many(ringway.NewMessage(payload, key="one") for payload in "abc")
+        placed = starts.put_many(ringway.NewMessage(payload, key="one") for payload in "aaa")
         assert (placed.duplicate, starts.stat()["duplicates"]) == (False, 2)
         until(lambda: starts.stat()["messages"] == 0)
         assert flow.run("one").state().payload == b"a"

@@ -167,9 +167,9 @@ def test_the_metrics_name_the_limit_that_holds_jobs_back(
 def test_a_payload_names_its_task_without_a_header(client: ringway.Client, name: str) -> None:
     queue = client.declare(name)
     queue.put('{"task": "charge", "args": [7]}', id="order-7")
-    assert queue.put('{"args": [7], "task": "charge"}', id="order-7").duplicate
+    assert queue.put('{"args": [7], "task": "charge"}', id="order-7", keep_earlier=True).duplicate
     with pytest.raises(ringway.Conflict):
-        queue.put('{"task": "refund", "args": [7]}', id="order-7")
+        queue.put('{"task": "refund", "args": [7]}', id="order-7", keep_earlier=True)
     assert queue.job("order-7").details().task == "charge"
 
 

@@ -271,12 +271,12 @@ def test_a_step_can_be_stopped_by_its_timeout(client: ringway.Client, pool: Pool
 def test_a_start_can_be_repeated_under_a_full_quota(tmp_path: Path) -> None:
     flags = "--shard-ports", "0", "--quota", "order.flow=0,64KiB"
     with serving(tmp_path, *flags) as address, ringway.connect(address) as client:
-        flow, payload = client.flow("order"), "x" * 10_000
+        flow, payload = client.flow("order"), f'"{"x" * 10_000}"'
         flow.define("[approval]\nsignal = true")
         with pytest.raises(ringway.QuotaExceeded):
             for number in range(100):
                 flow.start(payload, id=str(number))
         assert flow.start(payload, id="0").was_started is False
-        assert http(address, "PUT", "/v1/workflows/order/instances/0", payload)[0] == 200
+        assert http(address, "PUT", "/v1/workflows/order/instances/0", payload[1:-1])[0] == 200
         with pytest.raises(ringway.QuotaExceeded):
             flow.start(payload, id="new")

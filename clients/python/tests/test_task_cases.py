@@ -85,9 +85,10 @@ def check(case: str, shop: Any, work: Callable[[], object], **world: Any) -> Non
 @pytest.fixture(scope="module")
 def real(address: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pool]:
     with ringway.connect(address) as client:
-        pool = Pool(client, address, "cases", tmp_path_factory.mktemp("cases"), "task_shop:app")
+        folder = tmp_path_factory.mktemp("cases")
+        pool = Pool(client, address, "cases", folder, "task_shop:app", has_retries=True)
         # With a concurrency of 1, no job waits in the pool, which could return it out of order.
-        pool.queue.alter(deliveries_max=16, concurrency=1, **BACKOFF)
+        pool.queue.alter(concurrency=1, **BACKOFF)
         pool.start(None, SHOP_QUEUE="cases", PYTHONPATH=f"{PACKAGE}:{HERE}")
         pool.ask('{"task": "echo"}')
         yield pool

@@ -433,7 +433,7 @@ def test_a_unit_test_runs_the_handler_of_a_final_failure() -> None:
 def test_many_jobs_keep_their_order_and_their_options(app: ringway.Tasks) -> None:
     task = app.task(name="f")(lambda value: None)
     for id in ("finished", "waiting"):
-        task.options(id=id).put("earlier")
+        task.options(id=id).put(id)
     app.job("finished").cancel()
     values = [*range(1200), "x" * 100_000, *["y" * 60_000] * 20]
     named = [task.options(id=id).prepare(id) for id in ("finished", "waiting", "new", "new")]
@@ -444,7 +444,7 @@ def test_many_jobs_keep_their_order_and_their_options(app: ringway.Tasks) -> Non
     stored = []
     while messages := app.queue.take(4096):
         stored += [read_call(message.read())[1][0] for message in messages]
-    assert stored == ["earlier", *values, "finished", "new"]
+    assert stored == ["waiting", *values, "finished", "new"]
     assert app.put_many([]) == []
     for wrong in (7, task.options(priority=9).prepare(0)):
         with pytest.raises(ringway.InvalidArgument):

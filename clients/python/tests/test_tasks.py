@@ -23,6 +23,7 @@ from test_shop import save_files
 
 import ringway
 from ringway import testing
+from ringway.tasks import running
 
 CODE = """
 import asyncio, os, time, ringway
@@ -139,7 +140,7 @@ def test_retries_and_replays(tasks: Any, pool: Pool) -> None:
 
 def test_ids(tasks: Any) -> None:
     later = tasks.echo.options(id="one", delay="1h")
-    first, second = later.put(1), later.put(2)
+    first, second = later.put(1), later.put(1)
     assert (first.duplicate, second.duplicate, second.state()) == (False, True, "scheduled")
     with pytest.raises(ringway.Conflict):
         first.delete()
@@ -300,3 +301,13 @@ def test_pickling_a_connection_names_the_remedy(address: str, name: str) -> None
         for connected in (app, client, queue, queue.group("audit"), *queue.take(wait=PATIENCE)):
             with pytest.raises(TypeError, match=r"call ringway\.connect\(\)"):
                 pickle.dumps(connected)
+
+
+def test_a_task_cannot_put_its_own_id(address: str, name: str) -> None:
+    with closing(ringway.Tasks(name, address)) as app:
+        task = app.task(name="again")(lambda: None)
+        headers = {"ringway-id": "one", "ringway-task": "again"}
+        with running(ringway.Job({"payload": "", "headers": headers}, lambda *_: None)):
+            with pytest.raises(ringway.Conflict, match="the running job has this id"):
+                task.options(id="one", delay="1h").put()
+            assert not task.options(id="two").put().duplicate

@@ -35,7 +35,7 @@ class Project:
         self.client = stack.enter_context(ringway.connect(self.address))
         self._stack, self._folder = stack, folder
         self.configure(prefix=self.prefix)
-        self.client.declare(f"{self.prefix}default", deliveries_max=1)  # as a Pool does
+        self.client.declare(f"{self.prefix}default")
 
     def configure(self, queues: list[str] | None = None, **options: Any) -> None:
         """Changes the backend in this process."""
@@ -47,10 +47,12 @@ class Project:
         self, function: str = "ringway.django:worker", workers: int = 1, **variables: str
     ) -> Pool:
         """Starts a pool for the queue ``default``."""
-        pool = Pool(self.client, self.address, f"{self.prefix}default", self._folder, function)
+        name = f"{self.prefix}default"
+        pool = Pool(self.client, self.address, name, self._folder, function, has_retries=True)
         pool.queue.alter(backoff=0.01)
         path = f"{PACKAGE}:{Path(__file__).parent}"
-        pool.start(None, workers=workers, PYTHONPATH=path, SHOP_PREFIX=self.prefix, **variables)
+        variables |= {"PYTHONPATH": path, "SHOP_PREFIX": self.prefix}
+        pool.start(None, "--deliveries-max=1", workers=workers, **variables)
         self._stack.callback(lambda: print(pool.log()))
         self._stack.callback(pool.stop)
         return pool

@@ -133,8 +133,8 @@ impl<'a> NewMessage<'a> {
     }
 
     /// Sets an id of 1 to 1,024 bytes by which the queue detects a repeated put and stores the
-    /// message once. This requires a queue that was declared with a deduplication window
-    /// (`dedup_ms`). Other queues store repeats, and their replies do not show it.
+    /// message once. The queue remembers the id for ten minutes, or for its `dedup_ms`. Another
+    /// message with this id gets `Conflict`.
     pub fn deduplication_id(mut self, id: impl IntoBytes<'a>) -> Self {
         self.deduplication = Some(id.into_bytes());
         self
@@ -148,12 +148,18 @@ impl<'a> NewMessage<'a> {
     }
 
     /// Sets the id of the job: 1 to 255 bytes without control characters that do not begin with
-    /// `@`. While the queue has an unfinished job with this id, a put stores nothing, and a request
-    /// gets no answer.
+    /// `@`. While the queue has an unfinished job with this id, a repeat stores nothing. A put with
+    /// another payload, key or headers gets `Conflict`, and so does one from the job's worker.
     pub fn id(mut self, id: impl Into<String>) -> Self {
         let id = id.into();
         self.has_reserved_id = id.starts_with(CHOSEN);
         self.only_header(ID, id)
+    }
+
+    /// Lets the put drop this message if its id or deduplication id is known, in place of a
+    /// `Conflict`.
+    pub fn keep_earlier(self) -> Self {
+        self.only_header(ringway_protocol::record::KEEP_EARLIER, "1".into())
     }
 
     /// Sets the tenant: 1 to 255 bytes without control characters. The tenants of a queue take

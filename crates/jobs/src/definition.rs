@@ -1,6 +1,7 @@
 //! The definition of a queue, and the table of its options. Flags, HTTP, gRPC, the Python client
 //! and the manual derive from this table; CONTRIBUTING.md has the steps for a new option.
 
+mod choices;
 mod patch;
 mod released;
 
@@ -14,6 +15,7 @@ use ringway_protocol::options::{
 use serde::{Deserialize, Serialize};
 
 use self::Type::{Choice, Count, Duration, Queue, Rate, Size, Switch};
+pub use self::choices::{attempts_ceiling, is_choice};
 use self::patch::Field;
 pub use self::patch::{Patch, Value};
 
@@ -48,7 +50,8 @@ pub struct Definition {
 }
 
 /// The options that are off by default. A spread queue has none of them. A declaration sets them
-/// also for a queue that exists, unless that has `strict_declare`.
+/// also for a queue that exists, unless that has `strict_declare`, or an alteration has replaced
+/// the declared value.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -158,9 +161,10 @@ pub const OPTIONS: &[QueueOption] = options! {
     options.backoff_max_ms, "backoff-max", Duration(0, BACKOFF_MS_MAX as u64),
         "Double the back-off with each delivery, up to this";
     options.dedup_ms, "dedup", Duration(0, DEDUP_MS_MAX as u64),
-        "How long a put is remembered to know its repeat";
+        "How long a put is remembered to know its repeat; 0 remembers only deduplication ids, \
+         for 10m";
     options.dedup_max, "dedup-max", Count(0, DEDUP_MESSAGES_MAX as u64),
-        "How many messages are remembered at most; 0 for a million";
+        "Forget the oldest ids early beyond this number; 0 for no limit";
     options.keep_ms, "keep", Duration(0, DURATION_MS_MAX),
         "How long messages are kept that are done, to replay them";
     options.keep_messages, "keep-messages", Count(0, u64::MAX),

@@ -9,7 +9,7 @@ mod options;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringway_jobs::Recurrence;
-use ringway_jobs::definition::{Definition, Patch, Value};
+use ringway_jobs::definition::{Definition, Patch, Value, is_choice};
 use ringway_jobs::queues::{self, CREATED, MODIFIED, Settings};
 use ringway_jobs::words::{
     Ask, Attributes, Defined, FullRule, FullSchedule, List, Page, Rule, to_json,
@@ -414,7 +414,7 @@ impl Queue {
 
 impl Sqs {
     fn of(Settings { retries_by_timeout, mut labels, .. }: Settings) -> Option<Self> {
-        labels.retain(|name, _| ![CREATED, MODIFIED].contains(&name.as_str()));
+        labels.retain(|name, _| ![CREATED, MODIFIED].contains(&name.as_str()) && !is_choice(name));
         (retries_by_timeout || !labels.is_empty())
             .then_some(Self { retries_by_timeout: Some(retries_by_timeout), labels })
     }

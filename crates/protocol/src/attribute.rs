@@ -39,13 +39,14 @@ pub enum Attribute<'a> {
 
 impl<'a> Attribute<'a> {
     /// The tag of a key.
-    pub(crate) const KEY: u8 = 1;
+    pub const KEY: u8 = 1;
     /// The tag of a deduplication id.
     pub(crate) const PRIORITY: u8 = 4;
     pub(crate) const DEDUPLICATION_ID: u8 = 5;
     /// The tag of a header.
-    pub(crate) const HEADER: u8 = 6;
-    pub(crate) const BLOB: u8 = 8;
+    pub const HEADER: u8 = 6;
+    /// The tag of a blob.
+    pub const BLOB: u8 = 8;
 
     pub(crate) fn decode(reader: &mut Reader<'a>) -> Result<Self, Rejection> {
         let tag = reader.u8()?;
@@ -169,6 +170,8 @@ impl Tags {
     pub(crate) const LONG: Tags = Tags(1 << 13);
     /// A limit of attempts that is not valid. Only puts refuse it.
     pub(crate) const INVALID_ATTEMPTS: Tags = Tags(1 << 14);
+    /// The header that keeps an earlier message with the same id.
+    pub const KEEP_EARLIER: Tags = Tags(1 << 15);
     /// Those that change how a message is queued: all but headers.
     pub const QUEUEING: Tags = Tags(!Tags::HEADER.0 & !Tags::LONG.0 & !1);
     /// Those by which the messages of one batch come to stand in different places.

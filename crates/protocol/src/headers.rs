@@ -37,6 +37,24 @@ pub const TASK: &str = "ringway-task";
 /// The header with a job's owner. The server sets it for users with only the permission to put.
 pub const OWNER: &str = "ringway-owner";
 
+/// The header with the user for whom the deduplication id or the producer of a message counts. The
+/// server sets it.
+pub const SENDER: &str = "ringway-sender";
+
+/// The header with the CRC-32C of a blob, in a message with an id. The server sets it.
+pub const CHECKSUM: &str = "ringway-checksum";
+
+/// The header that lets a put with a known id keep the earlier message, even if that differs. The
+/// server removes it.
+pub const KEEP_EARLIER: &str = "ringway-keep-earlier";
+
+/// The header of a failure handler's job in a queue with `drop-oldest`, which does not drop it.
+pub const HANDLER: &str = "ringway-handler";
+
+/// The beginning of a deduplication id that names an outcome: `ringway-after-ENDED_MS-RANDOM`.
+/// A header would stay with the message, and so refuse a consumer that puts a copy of it.
+pub const AFTER: &[u8] = b"ringway-after-";
+
 /// The header with a job's own limit of attempts, which replaces those of its pool and queue.
 pub const ATTEMPTS: &str = "ringway-attempts";
 
@@ -113,7 +131,8 @@ pub(crate) fn usual_header(header: &[u8]) -> Option<Tags> {
     }
     let (length, rest) = header.split_first()?;
     let name = rest.get(..usize::from(*length))?;
-    let is_special = [SESSION, ATTEMPTS, TIMEOUT].iter().any(|it| it.as_bytes() == name);
+    let is_special =
+        [SESSION, ATTEMPTS, TIMEOUT, KEEP_EARLIER].iter().any(|it| it.as_bytes() == name);
     (is_label(name) && !is_special).then_some(Tags::HEADER)
 }
 

@@ -139,6 +139,8 @@ pub const DEDUP_MS_MAX: u32 = 7 * 24 * 3600 * 1000;
 pub const DEDUP_MESSAGES_MAX: u32 = 1 << 21;
 /// What a window of deduplication remembers if nothing else is said.
 pub const DEDUP_MESSAGES_DEFAULT: u32 = 1_000_000;
+/// For how long a queue without `dedup_ms` remembers a deduplication id.
+pub const DEDUP_IDS_MS_DEFAULT: u32 = 600_000;
 /// Smallest bound on a queue's bytes: one segment.
 pub const BYTES_MAX_MIN: u64 = 1 << 20;
 
@@ -215,7 +217,12 @@ impl QueueOptions {
         Ok(())
     }
 
-    /// How many messages the window of deduplication remembers at most; 0 if there is none.
+    /// Returns for how many milliseconds the queue remembers a deduplication id.
+    pub fn dedup_ids_ms(&self) -> u32 {
+        if self.dedup_ms == 0 { DEDUP_IDS_MS_DEFAULT } else { self.dedup_ms }
+    }
+
+    /// How many messages of producers the queue remembers at most; 0 if it has no `dedup_ms`.
     pub fn dedup_messages(&self) -> u32 {
         match (self.dedup_ms, self.dedup_max) {
             (0, _) => 0,

@@ -31,6 +31,14 @@ pub struct Producer {
     pub sequence: u64,
 }
 
+impl Producer {
+    /// Returns true if the id is too small to be random. Other users may have chosen it too.
+    #[inline]
+    pub fn is_chosen(self) -> bool {
+        self.id <= u32::MAX.into()
+    }
+}
+
 /// A batch for a queue: all of it or nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Put<'a> {

@@ -22,8 +22,9 @@ use crate::trailer;
 
 pub use crate::attribute::{Attribute, Tags, Traits};
 pub use crate::headers::{
-    ATTEMPTS, CHOSEN, CORRELATION, FINAL, ID, ON_FAILURE, OWNER, PART, PARTS, REPEATS, REPLY_TO,
-    RESTRICTED, RUN, SESSION, TASK, TENANT, TIMEOUT, check_label,
+    AFTER, ATTEMPTS, CHECKSUM, CHOSEN, CORRELATION, FINAL, HANDLER, ID, KEEP_EARLIER, ON_FAILURE,
+    OWNER, PART, PARTS, REPEATS, REPLY_TO, RESTRICTED, RUN, SENDER, SESSION, TASK, TENANT, TIMEOUT,
+    check_label,
 };
 
 /// Every record starts with this many bytes.
@@ -100,9 +101,21 @@ impl<'a> Record<'a> {
         }
     }
 
+    /// Appends the encoded headers that have one of these names.
+    #[inline]
+    pub fn copy_headers(&self, out: &mut Vec<u8>, names: &[&str]) {
+        for encoded in self.encoded_attributes() {
+            if let [Attribute::HEADER, _, _, length, rest @ ..] = encoded
+                && names.iter().any(|it| rest.get(..usize::from(*length)) == Some(it.as_bytes()))
+            {
+                out.extend_from_slice(encoded);
+            }
+        }
+    }
+
     /// Each attribute with its tag and its length. This does not check its value again.
     #[inline(always)]
-    fn encoded_attributes(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub fn encoded_attributes(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut rest = self.attributes;
         std::iter::from_fn(move || {
             let [_, low, high] = *rest.first_chunk()?;
@@ -459,6 +472,7 @@ fn check_rare(word: u64, record: &[u8]) -> Result<Tags, Rejection> {
                 Tags::INVALID_ATTEMPTS
             }
             Attribute::Header { name: ID, .. } => Tags::ID,
+            Attribute::Header { name: KEEP_EARLIER, .. } => Tags::KEEP_EARLIER,
             Attribute::Header { name: TENANT, .. } => Tags::TENANT,
             _ => Tags::NONE,
         };

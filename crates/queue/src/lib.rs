@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod accounts;
+pub mod checksum;
 mod clock;
 mod containers;
 pub mod history;

@@ -16,6 +16,7 @@ pub(crate) mod blobs;
 pub mod cache;
 pub(crate) mod changes;
 pub(crate) mod compaction;
+pub(crate) mod content;
 pub(crate) mod cursor;
 pub(crate) mod dead_letter;
 pub(crate) mod events;

@@ -21,7 +21,7 @@ pub fn run(session: &mut Session, arguments: &NameArguments) -> Outcome {
     let what = session.client.describe(queue).map_err(failure)?;
     let all = session.client.options_of(queue).map_err(failure)?;
     let (plain, controls) = (all.only(|option| !option.is_feature()), features(&all));
-    let Described { name, options, parts, .. } = &what;
+    let Described { name, parts, .. } = &what;
     let paused = what.paused.map_or("no", pause::word);
     if session.json {
         return print_document(&json!({
@@ -34,7 +34,6 @@ pub fn run(session: &mut Session, arguments: &NameArguments) -> Outcome {
         }));
     }
     let own = [("queue", name.clone()), ("paused", paused.into()), ("parts", parts.to_string())];
-    let plain = plain.with("dedup_max", u64::from(options.dedup_messages()));
     let rows = own.into_iter().chain(rows(&plain)).chain(rows(&controls));
     print_rows(&[], 2, rows.map(|(name, value)| vec![name.to_owned(), value]))
 }

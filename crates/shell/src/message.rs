@@ -40,9 +40,13 @@ pub struct MessageArguments {
     #[arg(long, value_name = "PRIORITY", value_parser = count_within::<u8>(0..=7))]
     priority: Option<u8>,
 
-    /// Names one message: a repeat within the queue's --dedup is stored once
+    /// Names one message: a repeat within ten minutes, or the queue's --dedup, is stored once
     #[arg(long, value_name = "ID")]
     pub dedup_id: Option<String>,
+
+    /// Drop the message if its id is known, even if the earlier message differs
+    #[arg(long)]
+    keep_earlier: bool,
 
     /// A named value for the consumer; may be given again
     #[arg(long, value_name = "NAME=VALUE")]
@@ -89,6 +93,9 @@ impl MessageArguments {
         }
         if let Some(id) = &self.dedup_id {
             message = message.deduplication_id(id);
+        }
+        if self.keep_earlier {
+            message = message.keep_earlier();
         }
         for HeaderText { name, value } in &self.header {
             message = message.header(name.as_str(), value);

@@ -114,13 +114,13 @@ pub fn run(session: &mut Session, arguments: &PutArguments) -> Outcome {
         return Err(Failure::usage("--id names one job", remedy));
     }
     let queue = session.open(&arguments.name)?;
-    let expects_dedup = arguments.message.dedup_id.is_some() || arguments.producer.is_some();
-    if expects_dedup && session.client.describe(queue).is_ok_and(|it| it.options.dedup_ms == 0) {
+    let has_no_dedup = || session.client.describe(queue).is_ok_and(|it| it.options.dedup_ms == 0);
+    if arguments.producer.is_some() && has_no_dedup() {
         let name = &arguments.name;
-        ringway_command::remark!(
-            "warning: {name} stores repeats, since it has no --dedup: \
-             set it with `ringway queue alter {name} --dedup 1h`"
-        );
+        return Err(Failure::failed(
+            format!("{name} would ignore --producer, since it has no --dedup"),
+            format!("set it with `ringway queue alter {name} --dedup 1h`"),
+        ));
     }
     let has_ids = arguments.id.is_some() || options::controls(session, queue)?.track_ms.is_some();
     let mut putting = Putting {
@@ -311,9 +311,6 @@ impl Putting<'_> {
         let mut sentence = format!("put {put} to {name}, acknowledged {how}");
         if duplicates > 0 {
             sentence += &format!("; {duplicates} had been there already");
-            if self.arguments.producer.is_some() {
-                sentence += ", to judge by their numbers: give other lines another --producer";
-            }
         }
         if let Some(run) = self.runs.iter().find(|run| run.outcome == PutOutcome::Scheduled) {
             let sequence = run.first_sequence;

@@ -5,6 +5,7 @@
 //! table has their places in the order of their ids. Checkpoints have the same rows.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU32;
 use std::ops::Range;
 
 use crate::instance::{Caller, Instance, Origin, Part, Status};
@@ -25,6 +26,8 @@ pub const RUN_BYTES: usize = 22;
 const CANCELLED: u64 = 1;
 const ANSWERED: u64 = 2;
 const PRIORITY_SHIFT: u32 = 2;
+/// From here on, the flags have the hash of the input. Before format 14 it is 0.
+const INPUT_SHIFT: u32 = 10;
 
 /// What is known of a packed instance without its record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,7 +53,8 @@ impl<'a> Row<'a> {
         let Origin { tenant, priority, owner, .. } = instance.origin();
         let flags = (u64::from(instance.status == Status::Cancelled) * CANCELLED)
             | (u64::from(instance.has_answered()) * ANSWERED)
-            | (u64::from(*priority) << PRIORITY_SHIFT);
+            | (u64::from(*priority) << PRIORITY_SHIFT)
+            | (instance.input_hash(id).map_or(0, |it| u64::from(it.get())) << INPUT_SHIFT);
         let caller = instance.caller.as_deref().map_or(0, hash_of);
         Self {
             id,
@@ -109,6 +113,10 @@ impl<'a> Row<'a> {
 
     pub fn has_answered(&self) -> bool {
         self.flags & ANSWERED != 0
+    }
+
+    pub fn input_hash(&self) -> Option<NonZeroU32> {
+        NonZeroU32::new((self.flags >> INPUT_SHIFT) as u32)
     }
 
     pub fn has_caller(&self, caller: &Caller) -> bool {

@@ -54,8 +54,10 @@ pub const PLACED_VERSION: u16 = 11;
 pub const TOPICS_VERSION: u16 = 12;
 /// The first version with the changes from 60 on.
 pub const AGEING_VERSION: u16 = crate::queue::journal::AGEING_FORMAT;
+/// The first version with the contents of remembered messages.
+pub const CONTENTS_VERSION: u16 = crate::queue::journal::CONTENTS_FORMAT;
 /// The version in which all files but the settings are written.
-pub const NEWEST_VERSION: u16 = AGEING_VERSION;
+pub const NEWEST_VERSION: u16 = CONTENTS_VERSION;
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
 /// The owner of a single host's checkpoint, and of files of records.

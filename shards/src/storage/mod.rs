@@ -13,7 +13,6 @@ pub mod archive;
 mod blocks;
 pub mod checkpoint;
 pub mod checkpointing;
-pub mod checksum;
 mod data_file;
 pub mod entries;
 mod error;
@@ -43,6 +42,7 @@ pub mod upkeep;
 pub mod writer;
 
 pub use self::error::{StorageError, Unfit};
+pub use crate::queue::checksum;
 
 #[doc(hidden)]
 pub use crate::old_paths::storage::*;

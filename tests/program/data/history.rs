@@ -43,7 +43,7 @@ pub fn fill_history(client: &Client) {
 
 pub fn check_history(client: &Client) {
     let (flow, queue) = (client.workflow("history"), client.open("history").expect("stored"));
-    assert!(!flow.start("1", b"").expect("it is known"));
+    assert!(!flow.start("1", b"the input").expect("it is known"));
     flow.signal("1", "ok", b"the signal").expect("a repeat succeeds");
     assert_eq!(flow.state("1").expect("shown").input.as_deref(), Some("the input"));
     let jobs = client.jobs(queue, &JobList::default()).expect("listed").jobs;

@@ -117,7 +117,7 @@ fn shorten_logs(folder: &Path) {
 }
 
 /// Turns all log files into a checkpoint, as a server does when it has many of them.
-fn write_checkpoints(folder: &Path) {
+pub fn write_checkpoints(folder: &Path) {
     let folder = Arc::new(Folder::open_existing(folder).expect("a data directory"));
     let defaults = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
     let store = StoreConfig::for_checkpoints(defaults, folder.seed());

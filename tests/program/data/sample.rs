@@ -246,7 +246,10 @@ fn check(client: &Client) {
 
 #[test]
 fn the_directories_of_all_versions_are_opened() {
-    for version in (1..=VERSION).chain(OUTLINED_VERSION..=OWNERS_VERSION).chain([AGEING_VERSION]) {
+    for version in (1..=VERSION)
+        .chain(OUTLINED_VERSION..=OWNERS_VERSION)
+        .chain(AGEING_VERSION..=NEWEST_VERSION)
+    {
         let data = Data::new();
         copy(&sample(version), data.path());
         let server = data.serve(&["--shards", "1"]);

@@ -9,8 +9,9 @@ fn a_job_is_put_once_and_followed_to_its_result() {
     let server = serve();
     let (jobs, client) = (tracked(&server, ""), server.client());
     assert_eq!(command(&server, "queue put jobs x --id a --tenant shop").well(), "a\n");
-    says(&server, "queue put jobs y --id a", 0, "job a is in jobs already");
-    assert_eq!(document(&server, "queue put jobs y --id a", 0)["existed"], true);
+    says(&server, "queue put jobs x --id a", 0, "job a is in jobs already");
+    says(&server, "queue put jobs y --id a", 1, "another payload");
+    assert_eq!(document(&server, "queue put jobs y --id a --keep-earlier", 0)["existed"], true);
     let late = document(&server, "job wait jobs a --timeout 10ms", 1);
     let fields = [&late["state"], &late["tenant"], &late["sequence"], &late["error"]["code"]];
     assert_eq!(fields, ["waiting", "shop", "0", "NoAnswer"]);
@@ -49,7 +50,8 @@ fn a_queue_that_tracks_jobs_chooses_their_ids() {
     jobs.retry_job(&later).expect("its delay ends");
     assert_eq!(id_of(&take(&jobs)), later);
     let long = server.queue_with_input(&["put", "jobs", "--raw", "--id", "long"], &[7; 100_000]);
-    assert_eq!((&*long.well(), put(&jobs, "long")), ("long\n", true));
+    assert_eq!(long.well(), "long\n");
+    assert!(jobs.put_job(&NewMessage::new("x").id("long").keep_earlier()).expect("put").existed);
     command(&server, "queue alter jobs --track 0").well();
     assert_eq!(command(&server, "queue put jobs x").well(), "");
 }

@@ -8,6 +8,7 @@ mod interfaces;
 mod limits;
 mod moves;
 mod pools;
+mod repeats;
 mod restarts;
 mod schedules;
 mod settings;

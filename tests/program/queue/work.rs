@@ -51,13 +51,8 @@ fn a_put_that_is_repeated_is_stored_once() {
     assert_eq!((&first["duplicates"], &again["duplicates"]), (&0.into(), &1.into()));
     assert_eq!(first["first_sequence"], again["first_sequence"]);
     server.queue(&["declare", "plain"]).well();
-    for flag in ["--dedup-id=payment-7", "--producer=3"] {
-        let warns = |name| server.queue(&["put", name, "pay", flag]).stderr.contains("no --dedup");
-        assert!(warns("plain"), "{flag}");
-        server.queue(&["alter", "plain", "--dedup", "1h"]).well();
-        assert!(!warns("plain"), "{flag}");
-        server.queue(&["alter", "plain", "--dedup", "0s"]).well();
-    }
+    let numbered = server.queue(&["put", "plain", "pay", "--producer=3"]);
+    assert!(numbered.one_line(1).contains("no --dedup"));
     let several = server.queue(&["put", "once", "a", "b", "--dedup-id", "x"]);
     assert_eq!(several.code, Some(2), "{several:?}");
 
@@ -70,7 +65,7 @@ fn a_put_that_is_repeated_is_stored_once() {
     let figures = json(&server.queue(&["stat", "once", "--json"]).well());
     assert_eq!(figures["ready"], 3001);
     let other = server.queue_with_input(&put[..5], lines.replace('1', "x").as_bytes());
-    assert!(other.one_line(0).contains("give other lines another --producer"));
+    assert!(other.one_line(1).contains("choose another producer"));
 
     // The source of the earlier runs has died, each time a little later.
     server.queue(&["purge", "once", "--yes"]).well();

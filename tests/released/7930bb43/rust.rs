@@ -29,7 +29,7 @@ fn run_workflows(client: &Client) -> Result<(), Error> {
     let order = client.workflow("order");
     assert_eq!(order.define(ORDER)?, 1);
     assert_eq!(order.definition()?.version, 1);
-    assert!(order.start("4711", br#"{"sum": 7}"#)? && !order.start("4711", b"again")?);
+    assert!(order.start("4711", br#"{"sum": 7}"#)? && !order.start("4711", br#"{"sum": 7}"#)?);
     answer(client, "payments", "receipt 12")?;
     order.signal("4711", "approved", b"yes")?;
     let ended = order.wait("4711", PATIENCE)?;

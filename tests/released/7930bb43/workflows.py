@@ -79,7 +79,7 @@ manual = client.flow("manual")
 assert manual.define('[only]\nqueue = "by-hand"\nretries = 1\npause = "10ms"\n') == 1
 by_hand = client.declare("by-hand")
 instance = manual.start(b"\xff\x00", id="m1")
-assert instance.was_started and not manual.start("again", id="m1").was_started
+assert instance.was_started and not manual.start(b"\xff\x00", id="m1").was_started
 for _ in range(2):
     by_hand.take(wait=20)[0].reject()
 failed = instance.wait(timeout=PATIENCE)
@@ -135,7 +135,7 @@ assert ask("PUT", "/web", APPROVAL.encode())["version"] == 1
 assert ask("GET", "/web")["definition"] == APPROVAL
 assert "web" in [flow["workflow"] for flow in ask("GET", "")]
 assert ask("PUT", "/web/instances/w1", b"\xff")["started"]
-assert not ask("PUT", "/web/instances/w1", b"again")["started"]
+assert not ask("PUT", "/web/instances/w1", b"\xff")["started"]
 ask("PUT", "/web/instances/w2", b"")
 random = ask("POST", "/web/instances", b"input")["id"]
 ask("POST", "/web/instances/w1/signal/approved", b"yes")

@@ -35,7 +35,7 @@ with ringway.connect(address) as client:
     parcels = client.declare("parcels", tenant_concurrency=1, track="1d")
     for name, tenant in [("a1", "a"), ("a2", "a"), ("b1", "b")]:
         assert not parcels.put(b"parcel", id=name, tenant=tenant).duplicate
-    assert parcels.put(b"again", id="a1").duplicate
+    assert parcels.put(b"again", id="a1", keep_earlier=True).duplicate
     taken = list(parcels.take(10))
     assert sorted((it.id, it.tenant) for it in taken) == [("a1", "a"), ("b1", "b")]
     assert parcels.job("a2").cancel() == "cancelled"

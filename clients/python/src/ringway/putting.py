@@ -124,15 +124,19 @@ class Putting:
         """Returns whether the job is a duplicate, or None if the put has to begin again."""
         queue = self._outlet.queue(self._timeout)
         if self._doubt:
-            if self._is_stored(found := self._find(queue)):
-                return self._was_taken()
-            self._check_repeat(queue, self._doubt, found)
+            found = self._find(queue)
+            # Only the server can tell whether this put repeats the job that had its id.
+            if not self._is_kept_out(found):
+                if self._is_stored(found):
+                    return self._was_taken()
+                self._check_repeat(queue, self._doubt, found)
         elif not self._knows_earlier:
             self._earlier, self._knows_earlier = self._find(queue), True
         try:
             return self._put(queue)
         except Conflict:
-            found = self._find(queue)
+            if self._is_kept_out(found := self._find(queue)):
+                raise
             if (self._doubt or self._job.has_random_id) and self._is_stored(found):
                 return self._was_taken()
             if self._doubt or _end_ms(found) in (0, _end_ms(self._earlier)):
@@ -172,6 +176,13 @@ class Putting:
     def _was_taken(self) -> bool:
         """Whether an unfinished job had the id when this put began."""
         return _is_unfinished(self._earlier)
+
+    def _is_kept_out(self, found: JobDetails | None) -> bool:
+        """Whether the job that had the id when this put began is still unfinished."""
+        earlier = self._earlier
+        if not (earlier and found and self._was_taken() and _is_unfinished(found)):
+            return False
+        return found.put <= earlier.put + _JITTER_SECONDS
 
     def _is_stored(self, found: JobDetails | None) -> bool:
         """Whether a job is that of this put, or one of which this put was a duplicate."""

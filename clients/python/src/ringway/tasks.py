@@ -26,7 +26,7 @@ from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.calls import LimitedCall, read_call, task_in, write_call, write_result
 from ringway.core.job import ATTEMPTS, ON_FAILURE, TASK, TIMEOUT, CannotRun, Job, Reject, Terms
 from ringway.core.sources import Reading
-from ringway.errors import InvalidArgument
+from ringway.errors import Conflict, InvalidArgument
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -394,6 +394,7 @@ class Task(Generic[P, R, T]):
         on_commit: OnCommit | None = None,
         timeout: Seconds | str | None = None,
         on_failure: Task[..., Any, Any] | str | None = None,
+        keep_earlier: bool = False,
     ) -> Prepared[P, T]:
         """The task with attributes for its job; see :class:`ringway.NewMessage`.
 
@@ -407,6 +408,7 @@ class Task(Generic[P, R, T]):
         attributes |= {
             "tenant": tenant,
             "headers": self._headers | self._limits(timeout, on_failure),
+            "keep_earlier": arguments.switch(keep_earlier, "keep_earlier"),
         }
         on_commit = self.app.on_commit if on_commit is None else on_commit
         return Prepared(self, None if id is None else arguments.new_id(id), attributes, on_commit)
@@ -506,11 +508,11 @@ class Prepared(Generic[P, T]):
         self._on_commit = on_commit
 
     def put(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[T]:
-        """Puts a job. If an unfinished one has its id, this stores nothing and returns that job.
+        """Puts a job. If it repeats an unfinished one, this stores nothing and returns that job.
 
         It waits for a server that restarts or fails over, and stores the job once. An error has the
-        id of the job as its ``job_id``. :class:`ringway.Conflict` if the job with the id is of
-        another task or tenant, or is being cancelled.
+        id of the job as its ``job_id``. :class:`ringway.Conflict` if the job with the id has
+        another task, tenant or arguments, is being cancelled, or makes this put itself.
         """
         return self.prepare(*args, **kwargs).put()
 
@@ -537,6 +539,13 @@ class PreparedJob(Generic[T]):
         attributes: dict[str, Any],
         on_commit: OnCommit,
     ) -> None:
+        # The server knows only the connection that holds a job, which is that of the pool.
+        own = _current.get(None) if id and not attributes.get("keep_earlier") else None
+        if own and own.id == id and own.headers.get(TASK) == task.name.encode():
+            raise Conflict(
+                "the running job has this id, so the put would be lost when the job ends: choose"
+                " another id, or raise ringway.Postpone"
+            )
         self.task, self.on_commit = task, on_commit
         self.id = id or os.urandom(12).hex()
         self.new = _new_job()(payload, self.id, attributes, not id)

@@ -110,7 +110,13 @@ impl Node {
             let copied = Some(self.copied_by(id)).filter(|copied| *copied > 0);
             self.core.raft.raft_log.committed.saturating_sub(copied.unwrap_or_else(|| last(id)))
         } else {
-            self.roster.members.iter().map(|other| last(other.id)).max().unwrap_or(0) - last(id)
+            self.roster
+                .members
+                .iter()
+                .map(|other| last(other.id))
+                .max()
+                .unwrap_or(0)
+                .saturating_sub(last(id))
         }
     }
 

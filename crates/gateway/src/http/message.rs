@@ -7,7 +7,7 @@ use ::http::{HeaderMap, header};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use ringway_protocol::Attribute;
-use ringway_protocol::record::{ID, TENANT};
+use ringway_protocol::record::{ID, KEEP_EARLIER, TENANT};
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ pub const PREFIX: &str = "ringway-";
 /// Begins the names of those that go to the consumer.
 const HEADER_PREFIX: &str = "ringway-header-";
 
-pub const FIELDS: [&str; 13] = [
+pub const FIELDS: [&str; 14] = [
     "payload",
     "payload_base64",
     "key",
@@ -32,6 +32,7 @@ pub const FIELDS: [&str; 13] = [
     "headers_base64",
     "id",
     "tenant",
+    "keep_earlier",
 ];
 
 const EXAMPLE: &str = r#"{"payload": "..."}"#;
@@ -169,14 +170,14 @@ pub fn raw<'a>(headers: &'a HeaderMap, body: &'a [u8]) -> Result<Inputs<'a>, Pro
         }
         let text = value.to_str().map_err(|_| unfit("a text of ASCII"))?;
         let number = || whole(text).ok_or_else(|| unfit("a whole number"));
-        let numbers = &mut input.numbers;
         match field {
             "key" => input.key = Some(text.as_bytes().into()),
             "deduplication-id" => input.deduplication_id = Some(text.into()),
-            "delay-ms" => numbers.push(Attribute::DelayMs(number()?)),
-            "at-ms" => numbers.push(due_at(number()?)?),
-            "ttl-ms" => numbers.push(Attribute::TimeToLiveMs(number()?)),
-            "priority" => numbers.push(priority(number()?)),
+            "keep-earlier" => input.keep_earlier(text.parse().map_err(|_| unfit("true or false"))?),
+            "delay-ms" => input.numbers.push(Attribute::DelayMs(number()?)),
+            "at-ms" => input.numbers.push(due_at(number()?)?),
+            "ttl-ms" => input.numbers.push(Attribute::TimeToLiveMs(number()?)),
+            "priority" => input.numbers.push(priority(number()?)),
             _ => match name.as_str().strip_prefix(HEADER_PREFIX) {
                 Some(name) => _ = input.headers.insert(name.into(), text.as_bytes().into()),
                 None => return Err(Problem::wrong(format!("the header '{name}' is unknown"))),
@@ -228,6 +229,7 @@ impl<'a> Input<'a> {
                 }
                 "ttl_ms" => input.numbers.push(Attribute::TimeToLiveMs(field.number()?)),
                 "priority" => input.numbers.push(priority(field.number()?)),
+                "keep_earlier" => input.keep_earlier(field.flag()?),
                 _ => input.deduplication_id = Some(field.text()?),
             }
             Ok(())
@@ -236,6 +238,10 @@ impl<'a> Input<'a> {
             Some(_) => Ok(input),
             None => Err(object.missing(r#"a payload: write "" for an empty one"#)),
         }
+    }
+
+    fn keep_earlier(&mut self, keeps: bool) {
+        self.headers.extend(keeps.then(|| (KEEP_EARLIER.into(), b"1".into())));
     }
 
     fn message(&self) -> Message<'_> {

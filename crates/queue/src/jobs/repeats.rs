@@ -1,27 +1,32 @@
 //! Decides whether a message with a known id repeats a job or an instance.
 //!
 //! A put that is confirmed as a duplicate has to repeat a job that will run. So it is refused if
-//! the job is another one with the same id, or is about to end without running.
+//! the job is another one with the same id, is about to end without running, or is about to be
+//! ended by the worker that puts it again.
 //!
 //! A put can also name the outcome that it may replace. A copy of it that arrives late, such as one
 //! that waited in a frozen host, then finds the outcome of its own job, and is refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringway_jobs::words::State;
-use ringway_protocol::record::{CORRELATION, OWNER, REPLY_TO};
+use ringway_protocol::record::{AFTER, CORRELATION, OWNER, REPLY_TO};
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, QueueId, Record, Rejection};
 
 use super::letters::REPLACED;
 use crate::clock::Now;
+use crate::log::content::Content;
 use crate::log::dead_letter::Reason;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::Piece;
+use crate::operations::put::repeats::keeps_earlier;
 use crate::state::control::label::Label;
 use crate::state::control::tracking::{Claims, Putting};
 use crate::state::groups::GroupSlot;
+use crate::state::leases::Consumer;
 use crate::state::placements::{Placement, Scratch};
+use crate::state::queue::Queue;
 use crate::store::Store;
 
 const fn conflict(sentence: &'static str) -> Rejection {
@@ -33,6 +38,14 @@ const OTHER_TASK: Rejection =
 const OTHER_TENANT: Rejection =
     conflict("the id is in use for another tenant: add the tenant to your ids");
 const OTHER_OWNER: Rejection = conflict("the id is in use for another user: choose another one");
+const OTHER_CONTENT: Rejection = conflict(
+    "an unfinished job with another payload, key or headers has this id: choose another id, do not \
+     pass on the header ringway-id, or set keep-earlier to drop this job",
+);
+const HELD: Rejection = conflict(
+    "this worker holds the job with this id, so the put would be lost when the job ends: choose \
+     another id, postpone the job, or set keep-earlier to drop the put",
+);
 const OTHER_CALLER: Rejection = conflict(
     "an unfinished job has the id of this call, and answers only its own caller: wait for that job",
 );
@@ -45,16 +58,20 @@ const OTHER_OUTCOME: Rejection =
 const STARTED: Rejection =
     conflict("the workflow has an instance with the id or key of this message, and would drop it");
 
-/// The beginning of a deduplication id that names an outcome: `ringway-after-ENDED_MS-RANDOM`.
-/// A header would stay with the message, and so refuse a consumer that puts a copy of it.
-const AFTER: &[u8] = b"ringway-after-";
-
 /// Why the messages of a put cannot have their ids.
 #[derive(Debug)]
 pub(crate) enum Obstacle {
     Refused(Rejection),
-    /// The jobs with these sequences are over, but have not been ended yet.
-    Stale(Vec<u64>),
+    Stale(Stale),
+}
+
+/// The sequences of unfinished jobs that no longer need their ids.
+#[derive(Default, Debug)]
+pub(crate) struct Stale {
+    /// These are over, but have not been ended yet.
+    pub over: Vec<u64>,
+    /// These are finished in all groups that have had a consumer.
+    pub passed: BTreeSet<u64>,
 }
 
 impl From<Obstacle> for Rejection {
@@ -70,12 +87,14 @@ impl Store {
         &self,
         put: &Put<'_>,
         claims: &Claims,
+        putter: Option<Consumer>,
         now: Now,
     ) -> Result<(), Obstacle> {
         let queue = self.catalog.at(put.queue.slot() as u32);
         let jobs = queue.known_jobs().expect("it knows these ids");
         let records = Vec::from_iter(put.records.iter());
-        let (mut firsts, mut stale) = (BTreeMap::new(), Vec::new());
+        let (mut firsts, mut stale) = (BTreeMap::new(), Stale::default());
+        let held = self.held_by(queue, putter);
         for (index, slot, sequence) in claims.known.iter().copied() {
             let new = &records[index];
             let Some(sequence) = sequence else {
@@ -96,7 +115,11 @@ impl Store {
                 continue;
             };
             if self.is_over(put.queue, jobs.group, &one, now) {
-                stale.push(sequence);
+                stale.over.push(sequence);
+                continue;
+            }
+            if self.is_passed(queue, jobs.group, &one) {
+                stale.passed.insert(sequence);
                 continue;
             }
             let delayed = queue.groups.at(jobs.group).delayed.as_ref();
@@ -107,8 +130,32 @@ impl Store {
                 return Err(Obstacle::Refused(ENDING));
             }
             check_same(&self.segments.traits_of(&one), new).map_err(Obstacle::Refused)?;
+            let is_held = held.range(..=sequence).next_back().is_some_and(|it| sequence < *it.1);
+            if is_held && !keeps_earlier(new) {
+                return Err(Obstacle::Refused(HELD));
+            }
         }
-        if stale.is_empty() { Ok(()) } else { Err(Obstacle::Stale(stale)) }
+        let is_stale = !stale.over.is_empty() || !stale.passed.is_empty();
+        if is_stale { Err(Obstacle::Stale(stale)) } else { Ok(()) }
+    }
+
+    /// Returns the beginnings and ends of the sequences that a consumer holds.
+    fn held_by(&self, queue: &Queue, consumer: Option<Consumer>) -> BTreeMap<u64, u64> {
+        let consumer = consumer.filter(|it| self.leases.consumers.has_leases(*it));
+        let groups = queue.groups.iter().filter(|_| consumer.is_some());
+        let leases = groups.flat_map(|(_, group)| self.leases.of_group(group.leases));
+        let pieces = leases
+            .filter(|lease| Some(lease.consumer) == consumer)
+            .flat_map(|lease| lease.unsettled_pieces(&self.segments));
+        pieces.map(|piece| (piece.sequence, piece.end())).collect()
+    }
+
+    /// Returns true if a job is unfinished only because its group has never had a consumer.
+    fn is_passed(&self, queue: &Queue, own: usize, one: &Piece) -> bool {
+        let mut used = queue.groups.iter().filter(|(_, group)| group.is_used()).peekable();
+        !queue.groups.at(own).is_used()
+            && used.peek().is_some()
+            && used.all(|(group, _)| !queue.needs(&self.segments, &self.leases, group, one))
     }
 
     /// Checks a message whose job replaces the outcome of an earlier one.
@@ -183,6 +230,11 @@ impl Store {
                 let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
                 let new = Label::of(&record);
                 old.check_repeat(text(new.tenant), text(new.owner))?;
+                if !keeps_earlier(&record) {
+                    self.workflows.all[&(put.queue.slot() as u32)]
+                        .workflow
+                        .check_input(id, record.payload)?;
+                }
             } else if let Some(first) = firsts.get(id).filter(|_| record.own_id().is_none()) {
                 check_same(first, &record)?;
             } else {
@@ -220,7 +272,7 @@ fn replaced_end_ms(new: &Record<'_>) -> Option<u64> {
 }
 
 /// Refuses a message that is another job than the unfinished one with its id. A message that names
-/// no task, tenant or owner can repeat any job.
+/// no tenant or owner can repeat the job of any.
 fn check_same(old: &Record<'_>, new: &Record<'_>) -> Result<(), Rejection> {
     let (of_old, of_new) = (Label::of(old), Label::of(new));
     let differs = |old: &[u8], new: &[u8]| !new.is_empty() && old != new;
@@ -233,6 +285,8 @@ fn check_same(old: &Record<'_>, new: &Record<'_>) -> Result<(), Rejection> {
         Err(OTHER_TASK)
     } else if new.header(REPLY_TO).is_some() && (is_other(REPLY_TO) || is_other(CORRELATION)) {
         Err(OTHER_CALLER)
+    } else if !Content::of(new).repeats(Content::of(old)) && !keeps_earlier(new) {
+        Err(OTHER_CONTENT)
     } else {
         Ok(())
     }

@@ -91,6 +91,8 @@ fn record_of(rule: &FullRule, id: &str, queue: &Queue) -> Result<Vec<u8>, Refuse
     let usual = || (has_task || called.is_some()).then(|| queue.logs.most_used_priority());
     let attributes = [
         Some(Attribute::Header { name: ID, value: id.as_bytes() }),
+        // A run that is put again may have had another rule.
+        Some(Attribute::Header { name: record::KEEP_EARLIER, value: b"1" }),
         tenant.map(|value| Attribute::Header { name: TENANT, value }),
         // An earlier version, which may lead the cluster later, takes the id from the key.
         is_workflow.then_some(Attribute::Key(id.as_bytes())),

@@ -63,10 +63,14 @@ impl Store {
         scratch: &mut Scratch,
     ) -> Result<(), Rejection> {
         let mut outcome = self.store_claimed(put, now, scratch);
-        if let Err(Obstacle::Stale(sequences)) = &outcome {
-            self.end_stale(put.queue, sequences, now);
+        if let Err(Obstacle::Stale(stale)) = outcome {
+            if !stale.over.is_empty() {
+                self.end_stale(put.queue, &stale.over, now);
+            }
             scratch.claims.undo(&mut scratch.placements);
+            scratch.claims.passed = stale.passed;
             outcome = self.store_claimed(put, now, scratch);
+            scratch.claims.passed.clear();
         }
         outcome?;
         // A replay stays ahead of the cursors, where it is reserved for its group.
@@ -98,7 +102,7 @@ impl Store {
         let claimed = claims.claim(jobs, put.records, putting, next, scratch);
         let outcome = claimed.map_err(Obstacle::Refused).and_then(|()| {
             if !claims.known.is_empty() {
-                self.check_known(put, &claims, now)?;
+                self.check_known(put, &claims, scratch.putter, now)?;
             }
             let records = match claims.records.is_empty() {
                 true => Ok(put.records),

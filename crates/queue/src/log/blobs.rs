@@ -11,6 +11,7 @@ use ringway_protocol::{BlobId, Code, QueueId, Records, Rejection, Tags};
 
 use self::pool::Pool;
 use super::cache::{COLD, Cache, Cached, Key, Load, StoredRun, Want};
+use crate::checksum::crc32c_append;
 use crate::clock::Now;
 use crate::containers::heap::{Heap, heap};
 use crate::containers::ids::Ids;
@@ -136,7 +137,7 @@ impl Blobs {
         let blob = &mut self.slots[slot];
         self.tracker.note(&mut blob.is_changed, slot);
         blob.id = BlobId(self.ids.make(slot));
-        (blob.is_held, blob.is_cold) = (true, self.keeps_outlines);
+        (blob.is_held, blob.is_cold, blob.checksum) = (true, self.keeps_outlines, Some(0));
         Ok(slot)
     }
 
@@ -144,7 +145,7 @@ impl Blobs {
     pub(crate) fn begin_again(&mut self, id: BlobId) -> Result<u32, Rejection> {
         let slot = self.begin()?;
         self.ids.rename_last(self.id(slot).0, id.0);
-        self[slot].id = id;
+        (self[slot].id, self[slot].checksum) = (id, None);
         Ok(slot)
     }
 
@@ -369,6 +370,8 @@ pub struct Blob {
     pub(crate) length: u64,
     /// The length that the client has announced, or 0.
     pub(crate) total: u64,
+    /// The CRC-32C of its bytes, unless this store has not seen all of them.
+    pub(crate) checksum: Option<u32>,
     /// The offset at which each piece begins, and its memory.
     pieces: Vec<(u64, SegmentMemory)>,
     /// Whether the bytes are only on the disk, and whether some of them are damaged there.
@@ -471,6 +474,7 @@ impl Blob {
     pub fn append(&mut self, chunk: &Upload<'_>, total: u64, pool: &mut Pool) {
         self.total = self.total.max(chunk.total);
         let mut rest = &chunk.bytes[(self.length - chunk.offset) as usize..];
+        self.checksum = self.checksum.map(|it| crc32c_append(it, rest));
         if self.is_cold {
             self.length += std::mem::take(&mut rest).len() as u64;
         }

@@ -224,6 +224,8 @@ changes! {
     70 InstancesForgotten { queue: u32, below: u64 }
     /// Notes about a job are only in a record.
     71 JobPacked { queue: u32, id: u128, what: u8, position: u64, length: u32 }
+    /// A group has delivered its first message. It needs format 14.
+    72 Consumed { queue: u32, group: u16 }
 }
 
 impl<'a> Change<'a> {
@@ -458,6 +460,7 @@ impl Change<'_> {
             | Change::Deleted { queue }
             | Change::Group { queue, .. }
             | Change::GroupNumbered { queue, .. }
+            | Change::Consumed { queue, .. }
             | Change::Joined { queue, .. }
             | Change::Purged { queue, .. }
             | Change::GroupDeleted { queue, .. }

@@ -13,6 +13,8 @@ pub const JOBS_FORMAT: u16 = 7;
 pub const OWNERS_FORMAT: u16 = 9;
 /// The first one with the changes from 60 on, which keep a server healthy as it ages.
 pub const AGEING_FORMAT: u16 = 13;
+/// The first one with the contents of remembered messages, and with the change `Consumed`.
+pub const CONTENTS_FORMAT: u16 = 14;
 
 /// A result or error of up to so many bytes is short.
 pub const SHORT_BYTES: usize = 4 << 10;

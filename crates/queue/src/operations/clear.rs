@@ -31,8 +31,9 @@ impl Store {
         }
         if let Some(memory) = self.catalog.at_mut(slot).memory.take() {
             self.discarded.add(memory);
-            // A store that applies these changes forgets as well.
-            self.set_options(slot, QueueOptions { dedup_ms: 0, dedup_max: 0, ..options }, now);
+            // A store that applies these changes forgets as well, when `dedup_ms` returns to 0.
+            let dedup_ms = (options.dedup_ms == 0).into();
+            self.set_options(slot, QueueOptions { dedup_ms, dedup_max: 0, ..options }, now);
             self.set_options(slot, options, now);
         }
         self.catalog.at(slot).check();

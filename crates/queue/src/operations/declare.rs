@@ -181,7 +181,7 @@ impl Store {
             slots.into_iter().for_each(|slot| self.segments.count_again(slot));
         }
         queue.note_specialities();
-        if options.dedup_ms == 0 {
+        if before.dedup_ms > 0 && options.dedup_ms == 0 {
             queue.memory = None;
         }
         if let Some(memory) = &mut queue.memory {
@@ -370,6 +370,12 @@ impl Store {
     /// Returns true if the queue exists, and may hold messages with keys.
     pub fn holds_keys(&self, id: QueueId) -> bool {
         self.catalog.get(id).is_ok_and(|queue| queue.keys.is_some() && queue.logs.live() > 0)
+    }
+
+    /// Returns true if the queue exists, and remembers deduplication ids.
+    pub fn remembers_ids(&self, id: QueueId, now: Now) -> bool {
+        let memory = self.catalog.get(id).ok().and_then(|queue| queue.memory.as_ref());
+        memory.is_some_and(|it| it.window.has_any(now.ms()))
     }
 
     /// Returns the figures of a queue in the order of [`QUEUE_COLUMNS`].

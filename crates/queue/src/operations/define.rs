@@ -51,9 +51,13 @@ impl Store {
         may_alter: bool,
     ) -> Result<Definition, Refused> {
         let defaults = self.default_definition(name);
-        let Ok(id) = self.open(name.as_str()) else { return self.resolve(name, &defaults, patch) };
+        let Ok(id) = self.open(name.as_str()) else {
+            return Ok(self.resolve(name, &defaults, patch)?.with_choices(patch));
+        };
         let old = self.definition_of(id)?;
-        let new = self.resolve(name, &old, patch)?;
+        let patch = &old.without_superseded(&self.resolve(name, &old, patch)?, patch);
+        let new = self.resolve(name, &old, patch)?.after_declaration(&old);
+        let new = if may_alter { new.with_choices(patch) } else { new };
         let mut unlifted = old.clone();
         unlifted.options = before_lift(self.catalog.get(id)?);
         // Released programs rely on a declaration that changes features.
@@ -73,6 +77,16 @@ impl Store {
             differences.join(", ")
         );
         Err(Refused { code: Code::Conflict, sentence })
+    }
+
+    /// Returns the definition that a queue has after an alteration, without changing anything.
+    pub fn resolve_alteration(
+        &self,
+        name: &QueueName,
+        old: &Definition,
+        patch: &Patch,
+    ) -> Result<Definition, Refused> {
+        Ok(self.resolve(name, old, patch)?.after_alteration(old).with_choices(patch))
     }
 
     /// Returns true if a declaration can still give the queue other options. A consumer that starts

@@ -17,6 +17,7 @@ use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::{Budget, Piece};
 use crate::log::segment::NO_KEY;
 use crate::log::timers::Timer;
+use crate::operations::settle::failures::Failure;
 use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::store::Store;
@@ -131,7 +132,7 @@ impl Store {
         }
         for holder in groups.iter().map(|&group| GroupSlot { slot, group }) {
             if self.may_call_handler(holder, &piece) {
-                self.note_failure(holder, &piece, Reason::Expired);
+                self.note_failure(holder, &piece, Failure::Died(Reason::Expired));
             }
         }
         let queue = self.catalog.at_mut(slot);
@@ -220,7 +221,7 @@ impl Store {
             let front = self.segments.split(&mut piece, end);
             if calls_handlers {
                 self.dead_letters_left -= 1;
-                self.note_failure(holder, &front, Reason::Expired);
+                self.note_failure(holder, &front, Failure::Died(Reason::Expired));
             }
             let group = self.catalog.at_mut(holder.slot).groups.at_mut(holder.group);
             group.counters.expired += u64::from(front.count);

@@ -4,28 +4,31 @@
 //! and messages that use more features.
 
 pub(crate) mod atomic;
+mod dropping;
 mod fifo;
 pub(crate) mod held;
+pub(crate) mod repeats;
 
 use std::ops::RangeInclusive;
 
 use ringway_protocol::record::record_bytes;
 use ringway_protocol::reply::PutOutcome;
-use ringway_protocol::request::{Producer, Put};
+use ringway_protocol::request::Put;
 use ringway_protocol::{Attribute, Code, QueueId, QueueOptions, Records, Rejection, Tags};
 
+use self::repeats::Numbered;
 use crate::clock::Now;
 use crate::limits::SEGMENT_BYTES;
 use crate::log::changes;
-use crate::log::changes::{Change, Stretch};
+use crate::log::changes::Change;
 use crate::log::logs::{LOGS, SCHEDULED};
 use crate::log::piece::{Alike, walk};
 use crate::log::segments::{Segments, segment_bytes};
 use crate::log::timers::Timer;
 use crate::origin::Origin;
 use crate::state::control::tracking::Putting;
-use crate::state::dedup::producers::Seen;
-use crate::state::free::{Wanted, make_room};
+use crate::state::free::Wanted;
+use crate::state::leases::Consumer;
 use crate::state::placements::{Admission, Part, Placement, Scratch, Stored};
 use crate::state::queue::Queue;
 use crate::state::quota::Leeway;
@@ -44,6 +47,15 @@ const NO_LIFETIME: Rejection = Rejection::new(
 );
 pub(crate) const PAUSED: Rejection =
     Rejection::new(Code::Paused, "puts to the queue are paused: resume it, or try again later");
+
+/// The place of a batch among the held puts of its queue.
+#[derive(Clone, Copy, Debug)]
+enum Turn<'a> {
+    /// It does not have to wait behind them.
+    First,
+    /// It comes after them, from this origin if that is known.
+    Last(Option<&'a Origin>),
+}
 
 /// Puts batches, and finds room for them in the queue.
 ///
@@ -64,7 +76,7 @@ impl Store {
         now: Now,
         stored: &mut Stored,
     ) -> Result<Admission, Rejection> {
-        match self.store(put, false, now, stored) {
+        match self.store(put, Turn::Last(Some(&origin)), now, stored) {
             Ok(()) => Ok(Admission::Stored),
             Err(why) => self.hold_or_refuse(put, Some(origin), now, why),
         }
@@ -78,7 +90,7 @@ impl Store {
         now: Now,
         stored: &mut Stored,
     ) -> Result<(), Rejection> {
-        let outcome = self.store(put, false, now, stored);
+        let outcome = self.store(put, Turn::Last(None), now, stored);
         outcome.or_else(|why| self.hold_or_refuse(put, None, now, why).map(|_| ()))
     }
 
@@ -104,7 +116,7 @@ impl Store {
         stored: &mut Stored,
     ) -> Result<(), Rejection> {
         (self.uses.leeway, self.controlled.ignores_limits) = (Leeway::Unlimited, true);
-        let outcome = self.put_carefully(put, true, now, stored);
+        let outcome = self.put_carefully(put, Turn::First, now, stored);
         (self.uses.leeway, self.controlled.ignores_limits) = (Leeway::None, false);
         outcome
     }
@@ -112,8 +124,14 @@ impl Store {
     /// Appends a batch like [`Store::put_at_once`], but a refusal leaves no trace. So the caller
     /// can try its messages again one by one.
     #[inline(always)]
-    pub fn try_put(&mut self, put: &Put<'_>, now: Now, stored: &mut Stored) -> bool {
-        let is_stored = self.store(put, false, now, stored).is_ok();
+    pub fn try_put(
+        &mut self,
+        put: &Put<'_>,
+        origin: &Origin,
+        now: Now,
+        stored: &mut Stored,
+    ) -> bool {
+        let is_stored = self.store(put, Turn::Last(Some(origin)), now, stored).is_ok();
         if is_stored {
             let slot = put.queue.slot() as u32;
             FastPath::PutSeries.note_in(|| self.catalog.at(slot).oldest_states(&self.segments));
@@ -131,16 +149,16 @@ impl Store {
         })
     }
 
-    /// Appends a batch, all of it or nothing. `first` is true if the batch does not have to wait
-    /// behind the queue's held puts. Does not count a refusal.
+    /// Appends a batch, all of it or nothing. Does not count a refusal.
     fn store(
         &mut self,
         put: &Put<'_>,
-        first: bool,
+        turn: Turn<'_>,
         now: Now,
         stored: &mut Stored,
     ) -> Result<(), Rejection> {
-        let (records, found) = (&put.records, self.catalog.get_mut(put.queue)?);
+        let (records, mut found) = (&put.records, self.catalog.get_mut(put.queue)?);
+        let slot = put.queue.slot() as u32;
         stored.level = found.options.level.promised();
         // A producer's numbers have no effect unless the queue deduplicates messages.
         let numbered = put.producer.is_some() && found.options.dedup_ms > 0;
@@ -149,12 +167,13 @@ impl Store {
             || found.is_careful()
             || !FastPath::PlainPut.is_on()
         {
-            return self.put_carefully(put, first, now, stored);
+            return self.put_carefully(put, turn, now, stored);
         }
         let wanted = Wanted::of(records);
         let first_sequence = found.logs.first.next_sequence();
         if !found.has_room(wanted) {
-            make_room(found, &mut self.segments, wanted, !self.controlled.is_redriving)?;
+            self.make_room(slot, wanted)?;
+            found = self.catalog.at_mut(slot);
         }
         FastPath::PlainPut.note_in(|| found.oldest_states(&self.segments));
         found.append(&mut self.segments, 0, records, now);
@@ -162,7 +181,6 @@ impl Store {
         found.counters.puts += wanted.messages;
         found.puts.add(now.ns, records.count());
         found.used_ns = now.ns;
-        let slot = put.queue.slot() as u32;
         self.segments.changes.record_often(slot, || Change::stored(slot, first_sequence, records));
         found.check_some(found.counters.puts, records.count());
         if !self.waits.slots.is_empty() && found.groups.wait() {
@@ -311,33 +329,6 @@ impl Queue {
         if fits { Ok(()) } else { Err(TOO_LARGE) }
     }
 
-    /// Returns true if the producer's batch was stored before, and writes the original result to
-    /// `answer`.
-    fn repeat(
-        &mut self,
-        producer: Producer,
-        count: u32,
-        now: Now,
-        answer: &mut Vec<Stretch>,
-    ) -> Result<bool, Rejection> {
-        if self.options.dedup_ms == 0 {
-            return Ok(false);
-        }
-        let producers = &self.memory().producers;
-        match producers.look(producer.id, producer.sequence, count, now.ms(), answer) {
-            Seen::New => Ok(false),
-            Seen::Repeat => Ok(true),
-            Seen::OutOfWindow => Err(Rejection::new(
-                Code::OutOfWindow,
-                "the producer's sequence is older than what the queue remembers",
-            )),
-            Seen::Overlaps => Err(Rejection::new(
-                Code::Conflict,
-                "the producer has used some of these sequences for another batch: go on after them",
-            )),
-        }
-    }
-
     /// Writes to `stored` where each record went.
     fn answer_each(&mut self, scratch: &mut Scratch, stored: &mut Stored) {
         let mut next = scratch.firsts;
@@ -394,7 +385,7 @@ impl Queue {
     /// queue, or the queue is full.
     pub fn refusal_behind_held_puts(&self, put: &Put<'_>) -> Rejection {
         // With deduplication, it is not known yet how many of the messages are new.
-        let all_new = self.options.dedup_ms == 0;
+        let all_new = self.options.dedup_ms == 0 && !put.records.tags().meets(Tags::DEDUPLICATION);
         let size = if all_new { self.could_hold(Wanted::of(&put.records)) } else { Ok(()) };
         size.err().unwrap_or_else(|| self.full())
     }
@@ -407,6 +398,7 @@ impl Queue {
         let QueueOptions { messages_max, bytes_max, dedup_ms, .. } = self.options;
         let will_fit = count <= messages_max && bytes <= bytes_max;
         dedup_ms == 0
+            && self.memory.is_none()
             && live > 0
             && will_fit
             && (live + count > messages_max || self.used_bytes() + bytes > bytes_max)
@@ -442,19 +434,24 @@ fn size_holding(record_bytes: usize) -> usize {
 /// First, each record gets a placement. Then the whole batch is checked against the queue's limits.
 /// Only then is anything stored. The fast path for all other puts is [`Store::store`].
 impl Store {
-    /// Puts a batch for which the fast path in [`Store::store`] is not sufficient. `first` is true
-    /// if the batch does not have to wait behind the queue's held puts.
+    /// Puts a batch for which the fast path in [`Store::store`] is not sufficient.
     #[cold]
     fn put_carefully(
         &mut self,
         put: &Put<'_>,
-        first: bool,
+        turn: Turn<'_>,
         now: Now,
         stored: &mut Stored,
     ) -> Result<(), Rejection> {
-        let mut scratch = self.scratch.take();
+        let (tags, checked) = (put.records.tags(), &mut Vec::new());
+        let mut put = *put;
+        if tags.meets(Tags::BLOB) && tags.meets(Tags::ID | Tags::DEDUPLICATION) {
+            *checked = repeats::with_checksums(put.records, &self.segments.blobs);
+            put.records = Records::parse(checked, put.records.count())?;
+        }
+        let (put, mut scratch) = (&put, self.scratch.take());
         scratch.ids.clear();
-        let outcome = self.admit(put, first, now, &mut scratch, stored);
+        let outcome = self.admit(put, turn, now, &mut scratch, stored);
         if outcome.is_err()
             && !scratch.ids.is_empty()
             && let Ok(queue) = self.catalog.get_mut(put.queue)
@@ -472,7 +469,7 @@ impl Store {
     fn admit(
         &mut self,
         put: &Put<'_>,
-        first: bool,
+        turn: Turn<'_>,
         now: Now,
         scratch: &mut Scratch,
         stored: &mut Stored,
@@ -484,26 +481,33 @@ impl Store {
         if put.records.tags().meets(Tags::TIME_TO_LIVE) && self.controlled.putting == Putting::New {
             check_lifetimes(put.records)?;
         }
-        if let Some(producer) = put.producer
-            && queue.repeat(producer, put.records.count(), now, &mut scratch.answer)?
+        let producer = put.producer.filter(|_| queue.options.dedup_ms > 0);
+        let numbered = producer.map(|producer| Numbered::new(producer, put.records));
+        if let Some(numbered) = numbered
+            && queue.repeats_batch(numbered, put.records.count(), now, &mut scratch.answer)?
         {
             stored.repeat(&scratch.answer);
             queue.counters.duplicates += u64::from(put.records.count());
             return Ok(());
         }
-        if queue.held_puts.puts > 0 && !first && !queue.has_all_jobs(put.records.as_bytes()) {
-            return Err(queue.refusal_behind_held_puts(put));
+        scratch.putter = None;
+        if let Turn::Last(origin) = turn {
+            if queue.held_puts.puts > 0 && !queue.has_all_jobs(put.records.as_bytes()) {
+                return Err(queue.refusal_behind_held_puts(put));
+            }
+            scratch.putter = origin.copied().map(Consumer::of);
         }
         let claim = self.claim_for_put(put)?;
         let queue = self.catalog.at_mut(put.queue.slot() as u32);
         queue.rest(&mut self.segments, &mut self.discarded);
         queue.decide(put.records, now, scratch);
+        queue.check_duplicates(put.records, now, scratch)?;
         queue.note_tags(put.records.tags());
         queue.review_tenants(&self.segments, put.records.count(), &mut self.discarded);
         let placed = self.on_placed(put, now, scratch);
         claim.into_iter().for_each(|claim| self.end_put_claim(put.queue, claim));
         placed?;
-        self.answer_parts(put, now, scratch, stored)
+        self.answer_parts(put, numbered, now, scratch, stored)
     }
 
     /// Stores the new records of a batch with their blobs: all of them or none.
@@ -514,6 +518,12 @@ impl Store {
         now: Now,
         scratch: &mut Scratch,
     ) -> Result<(), Rejection> {
+        let (mut put, rewritten) = (*put, &mut Vec::new());
+        if put.records.tags().meets(Tags::KEEP_EARLIER) {
+            *rewritten = repeats::without_option(put.records);
+            put.records = Records::parse(rewritten, put.records.count())?;
+        }
+        let put = &put;
         let blob_bytes = self.hold_blobs(put, scratch)?;
         let outcome = self.store_parts(put, blob_bytes, now, scratch);
         if outcome.is_err() {
@@ -549,8 +559,9 @@ impl Store {
         }
         let queue = self.catalog.get_mut(id)?;
         if outcome.is_ok() && !queue.has_room(needed) && !self.controlled.ignores_limits {
-            outcome = make_room(queue, &mut self.segments, needed, !self.controlled.is_redriving);
+            outcome = self.make_room(id.slot() as u32, needed);
         }
+        let queue = self.catalog.get_mut(id)?;
         outcome.inspect_err(|_| queue.sweep_keys())?;
         for priority in scratch.logs() {
             let Part { bytes, count, .. } = &scratch.parts[priority];
@@ -637,6 +648,7 @@ impl Store {
     fn answer_parts(
         &mut self,
         put: &Put<'_>,
+        numbered: Option<Numbered>,
         now: Now,
         scratch: &mut Scratch,
         stored: &mut Stored,
@@ -654,9 +666,10 @@ impl Store {
                 queue.remember_each(&mut self.segments, scratch, now);
             }
         }
-        if let Some(producer) = put.producer.filter(|_| queue.options.dedup_ms > 0) {
+        if let Some(numbered @ Numbered { producer, .. }) = numbered {
             scratch.answer.clear();
             scratch.answer.extend(stored.stretches());
+            numbered.sign(&mut scratch.answer);
             let count = put.records.count();
             let memory = queue.memory();
             memory.producers.record(

@@ -55,6 +55,7 @@ impl Store {
         let (ends_ns, consumer) = (deadline_ns(now.ns, lease_ms), Consumer::of(origin));
         let (holder, mut count) = (queue.groups.at_mut(group), 0);
         let mut list = holder.leases;
+        holder.note_consumer(slot, &mut segments.changes);
         for run in runs {
             let (segment, changes) = (&segments.slots[run.segment], &mut segments.changes);
             let (mut slices, mut records, mut left) = (segment.slices(run), &[][..], *run);

@@ -2,7 +2,7 @@
 //! become dead letters in `dying` and `pending`.
 
 pub(crate) mod dying;
-mod failures;
+pub(crate) mod failures;
 mod lost_steps;
 mod pending;
 pub(crate) mod returning;

@@ -102,6 +102,11 @@ impl Store {
                 groups.at_mut(number.index()).set_number(number);
                 groups.last_incarnation = last;
             }
+            Change::Consumed { queue, group } => {
+                let groups = &mut self.catalog.at_mut(queue).groups;
+                groups.get(group.into()).ok_or(UNFIT)?;
+                groups.at_mut(group.into()).is_consumed = true;
+            }
             Change::Joined { queue, group, starts } => {
                 let starts: Vec<u64> = starts.iter().collect();
                 self.join_group_at(self.catalog.at(queue).id, group.into(), &starts, now);
@@ -363,15 +368,13 @@ impl Store {
 
     /// Remembers the deduplication ids of records that were just stored.
     fn remember_again(&mut self, slot: u32, sequence: u64, records: Records<'_>, now: Now) {
-        let queue = self.catalog.at_mut(slot);
-        if queue.options.dedup_ms == 0 || !records.tags().meets(Tags::DEDUPLICATION) {
+        if !records.tags().meets(Tags::DEDUPLICATION) {
             return;
         }
-        let (window, mut scratch) = (&mut queue.memory().window, self.scratch.take());
+        let (queue, mut scratch) = (self.catalog.at_mut(slot), self.scratch.take());
         let ids = &mut scratch.ids;
-        ids.read(records, window);
-        if ids.note(window, now.ms()) {
-            ids.answer(window, sequence, now.ms());
+        if queue.read_ids(records, now, ids) && ids.note(&mut queue.memory().window, now.ms()) {
+            ids.answer(&mut queue.memory().window, sequence, now.ms());
         }
         self.scratch.put_back(scratch);
         self.watch_memory(slot);

@@ -11,9 +11,11 @@
 use std::io;
 use std::ops::Range;
 
+use crate::log::content::Content;
+use crate::log::segment::outline::write_attributes;
 use fnv::FnvHashMap;
 use ringway_protocol::bytes::Reader;
-use ringway_protocol::record::RECORD_HEADER_BYTES;
+use ringway_protocol::record::{RECORD_HEADER_BYTES, SENDER, TENANT};
 use ringway_protocol::request::Put;
 use ringway_protocol::{Attribute, BlobId, QueueId, Records, Rejection, Tags, record};
 use ringway_workflows::{SHED_BYTES_MIN, part_hash};
@@ -255,13 +257,18 @@ fn write_rows(
     });
 }
 
-/// Appends their deduplication ids.
+/// Appends their deduplication ids, with the scope and the hash of each message.
 #[inline(never)]
 fn write_ids((queue, sequence): (u32, u64), records: &Records<'_>, out: &mut Vec<u8>) {
     let head = Change::Identified { queue, sequence, count: records.count(), records: &[] };
     encode_with(&head, out, |out| {
-        for id in records.iter().map(|record| record.deduplication_id()) {
-            record::write(out, id.map(Attribute::DeduplicationId).as_slice(), &[]);
+        for record in records.iter() {
+            write_attributes(out, |out| {
+                let Some(id) = record.deduplication_id() else { return };
+                Attribute::DeduplicationId(id).encode(out);
+                record.copy_headers(out, &[TENANT, SENDER]);
+                Content::of(&record).write_summary(out);
+            });
         }
     });
 }

@@ -374,12 +374,15 @@ pub(crate) fn write_queue(queue: &Queue, writer: &mut Writer<'_>) -> io::Result<
     if puts || takes {
         writer.add(&Change::Paused { queue: slot, puts, takes })?;
     }
-    for (index, _) in queue.groups.iter() {
+    for (index, group) in queue.groups.iter() {
         queue.groups.describe(slot, index).try_for_each(|change| writer.add(&change))?;
         if index > 0 {
             // The group begins before the first message.
             let starts = List::Values(&[0]);
             writer.add(&Change::Joined { queue: slot, group: index as u16, starts })?;
+        }
+        if group.is_consumed && !options.level.is_memory() {
+            writer.add(&Change::Consumed { queue: slot, group: index as u16 })?;
         }
     }
     if queue.groups.get(0).is_none() {

@@ -325,6 +325,7 @@ impl Repartition {
             Change::Paused { .. }
             | Change::Group { .. }
             | Change::GroupNumbered { .. }
+            | Change::Consumed { .. }
             | Change::Joined { .. }
             | Change::GroupDeleted { .. }
             | Change::Bound { .. }

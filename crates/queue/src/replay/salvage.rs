@@ -290,7 +290,7 @@ impl Salvage {
                 return self.store.apply_one(joined).ok().and(None);
             }
             Change::Joined { .. } => return None,
-            Change::GroupDeleted { queue, group } => {
+            Change::GroupDeleted { queue, group } | Change::Consumed { queue, group } => {
                 self.has_group(queue, group.into()).then_some(())?;
             }
             _ if self.adapt_messages(change) => return None,

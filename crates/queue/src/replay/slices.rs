@@ -33,6 +33,8 @@ use super::payloads::BytesOf;
 use super::record::{Write, Writer, write_queue};
 use crate::log::cache::StoredRun;
 use crate::log::changes::Change;
+use crate::log::content::Content;
+use crate::state::dedup::remembered_id;
 use crate::state::dedup::window::Digest;
 use crate::store::{Store, StoreConfig};
 use crate::trials::Size;
@@ -240,10 +242,15 @@ impl Slicer<'_> {
                     Change::Stored { sequence, count, records, .. }
                     | Change::Identified { sequence, count, records, .. } => {
                         let records = Records::parse(records, count).map_err(unfit)?;
-                        let ids = records.iter().map(|it| it.deduplication_id()).chain([None]);
-                        for (at, id) in (sequence..).zip(ids) {
-                            if let Some(id) = id {
-                                hashes.extend(Digest::of(id, survey.replay.config.seed).to_bytes());
+                        let has_dedup = survey.queues[&step.slot].ids.has_dedup_at(step.position);
+                        let digests = records.iter().map(|it| {
+                            let (id, seed) =
+                                (remembered_id(&it, has_dedup)?, survey.replay.config.seed);
+                            Some(Digest::of_message(id, Content::of(&it), seed))
+                        });
+                        for (at, digest) in (sequence..).zip(digests.chain([None])) {
+                            if let Some(digest) = digest {
+                                hashes.extend(digest.to_bytes());
                             } else if !hashes.is_empty() {
                                 copy(step, at - hashes.len() as u64 / 16, &hashes)?;
                                 hashes.clear();

@@ -18,7 +18,8 @@ const DECLARED_BYTES: u64 = 17 + 14 + OPTIONS_BYTES as u64;
 const PAUSED_BYTES: u64 = 7;
 const GROUP_BYTES: u64 = 17;
 const JOINED_BYTES: u64 = 19 + 7;
-/// Likewise of `GroupNumbered`, `Continued`, `Done`, `Ready`, `Paced`, and `Bound` or `Spread`.
+/// Likewise of `Consumed`, `GroupNumbered`, `Continued`, `Done`, `Ready`, `Paced`, and `Bound` or `Spread`.
+const CONSUMED_BYTES: u64 = 7;
 const NUMBERED_BYTES: u64 = 21;
 const CONTINUED_BYTES: u64 = 13;
 pub(crate) const DONE_BYTES: u64 = 20;
@@ -150,7 +151,9 @@ impl Queue {
     fn measure_group(&self, index: usize, group: &Group, owned: &mut Owned) {
         let joined = if index > 0 { JOINED_BYTES } else { 0 };
         let numbered = if self.groups.have_long_numbers() { NUMBERED_BYTES } else { 0 };
-        owned.definition.checkpoint += GROUP_BYTES + joined + numbered + group.name().len() as u64;
+        let consumed = if group.is_consumed { CONSUMED_BYTES } else { 0 };
+        owned.definition.checkpoint +=
+            GROUP_BYTES + joined + numbered + consumed + group.name().len() as u64;
         owned.keys.memory += group.keys.heap_bytes() as u64;
         owned.retries.checkpoint += READY_BYTES * u64::from(group.keys.delivered_aside());
         if let Some(delayed) = &group.delayed {

@@ -2,7 +2,7 @@
 //! recognized by their deduplication ids ([`Window`]) or by the numbers that a producer gives to
 //! its batches ([`Producers`]).
 //!
-//! Both remember messages for a limited time and up to a limited number. These limits are exact: a
+//! Both remember messages for a limited time, and up to a number if that is limited. That is exact: a
 //! message outside of them is not found, even if its entry is still in memory. Memory is freed in
 //! small steps, with each insertion and by a timer, so that a queue also forgets earlier puts if no
 //! more arrive.
@@ -13,10 +13,12 @@ pub(crate) mod window;
 
 use std::io;
 
-use ringway_protocol::{QueueOptions, Records};
+use ringway_protocol::record::AFTER;
+use ringway_protocol::{QueueOptions, Record, Records, Tags};
 
 use self::producers::{Producers, ProducersConfig};
 use self::window::{Digest, Window};
+use super::queue::Queue;
 use crate::clock::Now;
 use crate::containers::heap::heap;
 use crate::containers::pages::Table;
@@ -52,9 +54,21 @@ fn producers_config(options: &QueueOptions) -> ProducersConfig {
     }
 }
 
+/// Returns how many ids a queue remembers at most.
+pub(crate) fn ids_max(options: &QueueOptions) -> u32 {
+    if options.dedup_max == 0 { u32::MAX } else { options.dedup_max }
+}
+
+/// Returns the deduplication id of a message, if its queue remembers that. Clients give each task
+/// an id that names an outcome, for which only a queue with `dedup_ms` spends its memory.
+#[inline]
+pub(crate) fn remembered_id<'a>(message: &Record<'a>, has_dedup: bool) -> Option<&'a [u8]> {
+    message.deduplication_id().filter(|id| has_dedup || !id.starts_with(AFTER))
+}
+
 impl Memory {
     pub fn new(options: &QueueOptions, seed: u64) -> Self {
-        let window = Window::new(seed, options.dedup_ms.into(), options.dedup_messages());
+        let window = Window::new(seed, options.dedup_ids_ms().into(), ids_max(options));
         Self { window, producers: Producers::new(producers_config(options)), unrecorded_bytes: 0 }
     }
 
@@ -69,7 +83,7 @@ impl Memory {
 
     /// Applies changed options of the queue.
     pub fn set_limits(&mut self, options: &QueueOptions, now: Now) {
-        self.window.set_limits(options.dedup_ms.into(), options.dedup_messages(), now.ms());
+        self.window.set_limits(options.dedup_ids_ms().into(), ids_max(options), now.ms());
         self.producers.set_config(producers_config(options), now.ms());
     }
 
@@ -148,12 +162,12 @@ impl Batch {
 
     /// Hashes the ids of the records. Prefetches the window's memory for each id while the next
     /// ones are hashed.
-    pub fn read(&mut self, records: Records<'_>, window: &Window) {
+    fn read(&mut self, records: Records<'_>, window: &Window, has_dedup: bool, now_ms: u64) {
         self.digests.clear();
         self.digests.resize(records.count() as usize, Digest::NONE);
         for (digest, record) in self.digests.iter_mut().zip(records.iter()) {
-            if let Some(id) = record.deduplication_id() {
-                *digest = window.digest(id);
+            if let Some(id) = remembered_id(&record, has_dedup) {
+                *digest = window.digest_message(id, &record, now_ms);
                 window.prefetch(*digest);
             }
         }
@@ -222,12 +236,26 @@ impl Batch {
                     self.places[at] = (index + 1) as u16;
                     return None;
                 }
-                taken if self.digests[usize::from(taken) - 1] == digest => {
+                taken if self.digests[usize::from(taken) - 1].has_id_of(digest) => {
                     return Some(usize::from(taken) - 1);
                 }
                 _ => at = (at + 1) & last,
             }
         }
+    }
+}
+
+impl Queue {
+    /// Reads the ids of a batch that the queue remembers. Returns false if it has none.
+    #[inline]
+    pub fn read_ids(&mut self, records: Records<'_>, now: Now, ids: &mut Batch) -> bool {
+        let has_dedup = self.options.dedup_ms > 0;
+        let has_ids = records.tags().meets(Tags::DEDUPLICATION)
+            && (has_dedup || records.iter().any(|it| remembered_id(&it, false).is_some()));
+        if has_ids {
+            ids.read(records, &self.memory().window, has_dedup, now.ms());
+        }
+        has_ids
     }
 }
 

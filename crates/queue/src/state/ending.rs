@@ -50,7 +50,7 @@ impl Ending {
 
     /// Returns the error for the caller, unless the caller gets its answer in another way.
     #[inline(always)]
-    fn error(self) -> Option<&'static str> {
+    pub fn error(self) -> Option<&'static str> {
         Some(match self {
             Self::Done | Self::Withdrawn | Self::Repeated => return None,
             Self::Expired => "no worker had time for it before it expired",

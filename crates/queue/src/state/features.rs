@@ -38,7 +38,7 @@ impl Featured {
     pub fn is_configured(&self) -> bool {
         let mut off = Features::default();
         off.revision = self.features.revision;
-        self.features != off
+        self.features.clone().without_choices() != off
             || self.moves.tasks.iter().any(|task| task.plan.is_some() || task.is_of_sqs())
     }
 }

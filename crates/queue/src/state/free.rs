@@ -10,10 +10,12 @@
 //! dropped first, and no more than necessary. Messages that a replay brought back are dropped only
 //! if the other messages do not make enough room, since they count only towards the limit on bytes.
 
+use ringway_protocol::record::HANDLER;
 use ringway_protocol::{Code, FullPolicy, Records, Rejection};
 
 use super::ending::Ending;
 use super::groups::Group;
+use super::leases::Leases;
 use super::queue::Queue;
 use crate::containers::slab::NIL;
 use crate::log::Log;
@@ -35,6 +37,9 @@ const NONE_TO_DROP: Rejection = Rejection::new(
         `ringway queue alter` raises --messages-max and --bytes-max",
 );
 
+/// The priority of the failure handlers' jobs under `drop-oldest`, which reaches it last.
+pub(crate) const HANDLER_PRIORITY: usize = SCHEDULED - 1;
+
 /// Maximum number of leased messages and stretches that one put examines.
 const LOOKS_MAX: u32 = 65_536;
 
@@ -54,6 +59,23 @@ struct Search {
 }
 
 impl Queue {
+    /// Returns true if a group has neither finished a message nor let it die. Visits the leases of
+    /// the group unless the message is waiting.
+    pub fn needs(&self, segments: &Segments, leases: &Leases, index: usize, one: &Piece) -> bool {
+        let (group, sequence) = (self.groups.at(index), one.sequence);
+        if priority_of(sequence) == SCHEDULED {
+            return true;
+        }
+        let cursor = self.logs.at(priority_of(sequence)).cursors.at(index);
+        let key = segments[one.segment].key_of(sequence);
+        let waits = cursor.awaits(sequence)
+            || group.waiting_from(cursor, sequence).any(|run| run.sequence <= sequence)
+            || group.keys.aside_with(key, sequence).is_some();
+        let mut leased = leases.of_group(group.leases).flat_map(|it| it.unsettled_pieces(segments));
+        waits && !group.is_pending(sequence)
+            || leased.any(|piece| (piece.sequence..piece.end()).contains(&sequence))
+    }
+
     /// Returns true if no group that needs a message has it under a lease.
     pub fn is_free(&self, segment: &Segment, log: &Log, sequence: u64) -> bool {
         let (waiting, _) = self.standing(segment, log, sequence);
@@ -272,6 +294,17 @@ impl Group {
 }
 
 impl Queue {
+    /// Returns the log of the failure handlers' jobs, if its first free or its last message is one.
+    fn handler_jobs(&self, segments: &Segments) -> Option<&Log> {
+        let log = self.logs.get(HANDLER_PRIORITY).filter(|log| log.live > 0)?;
+        let search = &mut Search { spares_replays: false, looks: LOOKS_MAX };
+        let first =
+            self.next_free(segments, HANDLER_PRIORITY, first_of(HANDLER_PRIORITY), 1, search);
+        let ends = first.map(|it| it.sequence).into_iter().chain([log.next_sequence() - 1]);
+        let mut messages = ends.filter_map(|sequence| self.message(segments, sequence));
+        messages.any(|one| segments.traits_of(&one).header(HANDLER).is_some()).then_some(log)
+    }
+
     /// Returns the refusal of a put for which the queue has no room.
     #[cold]
     pub(crate) fn full(&self) -> Rejection {
@@ -304,6 +337,13 @@ pub(crate) fn find_room(
         queue.give_kept_up(segments, wanted.bytes);
         over = excess(queue);
     }
+    if drops && let Some(handlers) = queue.handler_jobs(segments) {
+        // These may exceed the limits. Dropping further jobs for them would only add more.
+        let less =
+            |over: u64, own, of_handlers| over.saturating_sub(of_handlers).max(over.min(own));
+        over.messages = less(over.messages, wanted.messages, handlers.live);
+        over.bytes = less(over.bytes, wanted.bytes, handlers.live_bytes);
+    }
     match (over, drops) {
         (Wanted { messages: 0, bytes: 0 }, _) => Ok(Vec::new()),
         (_, true) => queue.oldest_to_drop(segments, over).ok_or(NONE_TO_DROP),
@@ -311,23 +351,12 @@ pub(crate) fn find_room(
     }
 }
 
-/// Makes room for a put. If there is not enough, drops no message that a group needs, but possibly
-/// kept ones.
-pub(crate) fn make_room(
-    queue: &mut Queue,
-    segments: &mut Segments,
-    wanted: Wanted,
-    may_drop: bool,
-) -> Result<(), Rejection> {
-    let oldest = find_room(queue, segments, wanted)?;
-    if !may_drop && !oldest.is_empty() {
-        return Err(FULL);
-    }
-    queue.remove_all(segments, &oldest, Ending::Dropped, |group: &mut Group, count| {
+/// Drops the messages that [`find_room`] has chosen.
+pub(crate) fn drop_oldest(queue: &mut Queue, segments: &mut Segments, oldest: &[FreeRun]) {
+    queue.remove_all(segments, oldest, Ending::Dropped, |group: &mut Group, count| {
         group.counters.dropped += u64::from(count);
         group.untold_drops = group.untold_drops.saturating_add(count);
     });
-    Ok(())
 }
 
 /// The messages and bytes that a put adds to its queue, which count against the queue's limits.

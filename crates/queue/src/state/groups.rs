@@ -14,7 +14,8 @@ use super::weights::Rotation;
 use crate::containers::heap::heap;
 use crate::containers::rarely::Rarely;
 use crate::containers::slab::NIL;
-use crate::log::changes::Change;
+use crate::log::changes::{Change, Changes};
+use crate::log::journal::CONTENTS_FORMAT;
 
 /// Names a group within its store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,6 +126,8 @@ pub(crate) struct Group {
     id: GroupId,
     pub paused: bool,
     pub single_active: bool,
+    /// Whether it has delivered a message since format 14.
+    pub is_consumed: bool,
     /// Number of leased messages.
     pub leased: u64,
     /// The slot of the first of its leases, or `NIL`.
@@ -146,6 +149,27 @@ impl Group {
     #[inline]
     pub fn delayed(&self) -> u64 {
         self.delayed.as_ref().map_or(0, |delayed| delayed.messages())
+    }
+
+    /// Returns true if it has or has had a consumer.
+    pub fn is_used(&self) -> bool {
+        self.is_consumed || self.leased > 0 || self.waits.takes > 0 || self.waits.subscriptions > 0
+    }
+
+    /// Notes that it delivers messages.
+    #[inline(always)]
+    pub fn note_consumer(&mut self, queue: u32, changes: &mut Changes) {
+        if !self.is_consumed {
+            self.mark_consumed(queue, changes);
+        }
+    }
+
+    #[cold]
+    fn mark_consumed(&mut self, queue: u32, changes: &mut Changes) {
+        if changes.journal.allows(CONTENTS_FORMAT) {
+            self.is_consumed = true;
+            changes.record(|| Change::Consumed { queue, group: self.number.index() as u16 });
+        }
     }
 
     /// Returns true if the dead letter of a message is pending.
@@ -175,6 +199,7 @@ impl Group {
             id: number.id(),
             paused: false,
             single_active: false,
+            is_consumed: false,
             leased: 0,
             leases: NIL,
             waits: Rarely::new(),

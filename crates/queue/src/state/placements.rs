@@ -11,6 +11,7 @@ use ringway_protocol::{Level, Record, Records, Tags};
 
 use super::control::tracking::Claims;
 use super::dedup::Batch;
+use super::leases::Consumer;
 use super::queue::{Queue, lifetime_ms};
 use crate::clock::Now;
 use crate::containers::heap::{Heap, heap};
@@ -72,6 +73,8 @@ pub(crate) struct Scratch {
     pub firsts: [u64; LOGS],
     pub ids: Batch,
     pub claims: Claims,
+    /// The connection that puts the batch, if it is known.
+    pub putter: Option<Consumer>,
     /// The new records that refer to blobs.
     pub blobs: Vec<Naming>,
     /// The hash of each record's key.
@@ -113,18 +116,14 @@ impl Queue {
     /// Decides where each record goes.
     pub fn decide(&mut self, records: Records<'_>, now: Now, scratch: &mut Scratch) {
         scratch.placements.clear();
-        let (tags, known) = (records.tags(), self.options.dedup_ms > 0);
+        let tags = records.tags();
         scratch.together = Some(0);
         if !tags.meets(Tags::SCATTERING) {
             return;
         }
         let elsewhere = tags.meets(Tags::DELAY | Tags::AT | Tags::PRIORITY);
-        let mut new = true;
-        if known && tags.meets(Tags::DEDUPLICATION) {
-            let window = &mut self.memory().window;
-            scratch.ids.read(records, window);
-            new = scratch.ids.note(window, now.ms());
-        }
+        let new = !self.read_ids(records, now, &mut scratch.ids)
+            || scratch.ids.note(&mut self.memory().window, now.ms());
         if new && !elsewhere {
             return;
         }

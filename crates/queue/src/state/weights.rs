@@ -3,12 +3,9 @@
 
 use crate::log::logs::SCHEDULED;
 
-/// The priority whose turn it is, and how many messages it may still get.
+/// The priority whose turn it is, and how many messages it may still get: four bits each.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rotation {
-    priority: u8,
-    left: u8,
-}
+pub(crate) struct Rotation(u8);
 
 impl Default for Rotation {
     fn default() -> Self {
@@ -18,33 +15,33 @@ impl Default for Rotation {
 
 impl Rotation {
     fn at(priority: usize) -> Self {
-        Self { priority: priority as u8, left: priority as u8 + 1 }
+        Self((priority << 4 | (priority + 1)) as u8)
     }
 
     /// Returns the current priority, and what is left of its share.
     pub fn current(self) -> (usize, u32) {
-        (self.priority.into(), self.left.into())
+        ((self.0 >> 4).into(), (self.0 & 15).into())
     }
 
     /// Returns the priority that comes first among those whose bits are set.
     pub fn first_of(self, priorities: u8) -> Option<usize> {
         let all = std::iter::successors(Some(self), |it| Some(it.next())).take(SCHEDULED);
-        all.map(|it| usize::from(it.priority)).find(|priority| priorities >> priority & 1 == 1)
+        all.map(|it| it.current().0).find(|priority| priorities >> priority & 1 == 1)
     }
 
     /// Counts messages of a priority, whose turn begins now if it was that of another one.
     pub fn spend(&mut self, priority: usize, messages: u32) {
-        if usize::from(self.priority) != priority {
+        if self.current().0 != priority {
             *self = Self::at(priority);
         }
-        self.left -= messages.min(self.left.into()) as u8;
-        if self.left == 0 {
+        self.0 -= messages.min(self.current().1) as u8;
+        if self.current().1 == 0 {
             *self = self.next();
         }
     }
 
     /// Returns the beginning of the next turn.
     pub fn next(self) -> Self {
-        Self::at((usize::from(self.priority) + SCHEDULED - 1) % SCHEDULED)
+        Self::at((self.current().0 + SCHEDULED - 1) % SCHEDULED)
     }
 }

@@ -333,7 +333,7 @@ fn the_duplicates_in_a_batch_for_a_spread_queue_need_no_room() {
     let mut stage = Stage::new();
     let options = QueueOptions { dedup_ms: 1_000, messages_max: 2, ..QueueOptions::default() };
     let queue = stage.declare(options);
-    stage.put(queue, &[("a", &[Attribute::DeduplicationId(b"a")])]);
+    stage.put(queue, &[("x", &[Attribute::DeduplicationId(b"a")])]);
     let mut prepare = |ids: [&[u8]; 2]| {
         let mut bytes = Vec::new();
         for id in ids {
@@ -351,10 +351,10 @@ fn a_repeated_put_gets_the_sequences_of_the_first_one() {
     let mut stage = Stage::new();
     let queue = stage.declare(QueueOptions { dedup_ms: 1_000, ..QueueOptions::default() });
     let id: &[Attribute<'_>] = &[Attribute::DeduplicationId(b"id")];
-    let first = stage.put(queue, &[("a", id), ("b", &[]), ("c", id)]);
+    let first = stage.put(queue, &[("a", id), ("b", &[]), ("a", id)]);
     let run = |first_sequence, count, outcome| PutRun { first_sequence, count, outcome };
     assert_eq!(first, [run(0, 2, PutOutcome::Stored), run(0, 1, PutOutcome::Duplicate)]);
-    assert_eq!(stage.put(queue, &[("again", id)]), [run(0, 1, PutOutcome::Duplicate)]);
+    assert_eq!(stage.put(queue, &[("a", id)]), [run(0, 1, PutOutcome::Duplicate)]);
     let producer = |sequence| Some(Producer { id: 9, sequence });
     let two = plain(&["x", "y"]);
     assert_eq!(stage.try_put(queue, &two, producer(5)), Ok(vec![run(2, 2, PutOutcome::Stored)]));

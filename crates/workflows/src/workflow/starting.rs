@@ -1,11 +1,12 @@
 //! Starts instances, by a request or by a message, and chooses their ids.
 
+use std::num::NonZeroU32;
 use std::rc::Rc;
 
 use ringway_protocol::record::{OWNER, check_label};
-use ringway_protocol::{Code, Record};
+use ringway_protocol::{Code, Record, Rejection};
 
-use super::{Marks, Recorder, Refused, Send, Workflow, refused};
+use super::{Marks, Recorder, Refused, Send, Workflow, part_hash, refused};
 use crate::advance::Now;
 use crate::instance::{Caller, Instance, Origin, Part};
 use crate::messages::{ID_BYTES_MAX, answer, is_id};
@@ -44,6 +45,7 @@ impl Workflow {
         }
         if let Some(old) = self.origin(id) {
             old.check_repeat(&origin.tenant, &origin.owner)?;
+            self.check_input(id, input.unwrap_or_default())?;
             return Ok(false);
         }
         self.defined()?;
@@ -65,6 +67,20 @@ impl Workflow {
             }
         });
         Ok(true)
+    }
+
+    /// Refuses a start that has the id of an instance with another input.
+    ///
+    /// # Errors
+    /// `Conflict`.
+    pub fn check_input(&self, id: &str, input: &[u8]) -> Result<(), Rejection> {
+        let known = self.instances.get(id).and_then(|instance| instance.input_hash(id));
+        let known = known.or_else(|| self.packed.get(id)?.input_hash());
+        if known.is_some_and(|it| it != short_hash(part_hash(id, input))) {
+            let sentence = "an instance with another input has this id or key: choose another id";
+            return Err(Rejection::new(Code::Conflict, sentence));
+        }
+        Ok(())
     }
 
     /// Starts an instance for a message. Unless its producer has chosen an id, that is the
@@ -100,4 +116,16 @@ impl Workflow {
         }
         is_unnoticed
     }
+}
+
+impl Instance {
+    /// Returns a hash of its input, unless that is lost.
+    pub(crate) fn input_hash(&self, id: &str) -> Option<NonZeroU32> {
+        let shed = self.shed.iter().find(|it| it.part == Part::Input.number()).map(|it| it.hash);
+        shed.or_else(|| (!self.is_damaged).then(|| part_hash(id, &self.input))).map(short_hash)
+    }
+}
+
+fn short_hash(hash: u64) -> NonZeroU32 {
+    NonZeroU32::new(hash as u32).unwrap_or(NonZeroU32::MIN)
 }

@@ -34,7 +34,7 @@ fn steps_run_in_order_and_get_the_results_before() {
     let state = plane.show("4711");
     assert_eq!((state.state.as_str(), state.result.as_deref()), ("done", Some("sent")));
     assert!(plane.jobs.is_empty(), "a repeated result starts nothing");
-    plane.start("4711", "again");
+    plane.start("4711", "seven");
     assert!(plane.jobs.is_empty(), "the same id names the same instance");
 }
 

@@ -104,7 +104,7 @@ pub const DECIDE: u8 = 0x78;
 pub const DEAD_LETTERS: u8 = 0x76;
 /// Gives a share a part of its consumer's rate.
 pub const ALLOW: u8 = 0x6f;
-/// Asks whether a part of a queue holds messages with keys.
+/// Asks whether a part of a queue holds messages with keys, and whether it remembers ids.
 pub const KEYED: u8 = 0x6e;
 
 /// Appends the frame in which a part reports its demand.
@@ -353,8 +353,9 @@ pub fn perform(
             take_allowance(performer, asker, frame.body).map(|()| answer(out, frame.header, |_| ()))
         }
         KEYED => Reader::new(frame.body).u64().map(QueueId).map(|queue| {
-            let holds_keys = performer.stores.get(queue).holds_keys(queue);
-            answer(out, frame.header, |out| out.push(holds_keys.into()));
+            let store = performer.stores.get(queue);
+            let facts = [store.holds_keys(queue), store.remembers_ids(queue, performer.now)];
+            answer(out, frame.header, |out| out.extend(facts.map(u8::from)));
         }),
         PORTION => return performer.serve_move(asker, frame, out),
         BY_NAME | STEP_CHUNKS => return put_by_name(performer, asker, frame, out),

@@ -133,7 +133,7 @@ impl Performer {
             Patching::Alter(queue, patch) => {
                 let (store, old) = (self.stores.get(*queue), self.definition(*queue)?);
                 let name = store.name(*queue)?;
-                let new = store.resolve(&QueueName::new(name)?, &old, patch)?;
+                let new = store.resolve_alteration(&QueueName::new(name)?, &old, patch)?;
                 (name, Some(old), new)
             }
             Patching::Declare(declare @ Declare { name, options, restores, .. }) => {

@@ -2,8 +2,8 @@
 //! changes only its own.
 
 use ringway_jobs::queues::SENT;
-use ringway_protocol::record::{self, CORRELATION, OWNER};
-use ringway_protocol::request::Put;
+use ringway_protocol::record::{self, AFTER, CORRELATION, OWNER, SENDER};
+use ringway_protocol::request::{Producer, Put};
 use ringway_protocol::{Code, Kind, Permission, QueueId, Record, Records, Rejection, Tags};
 use ringway_workflows::{Refused, names_step};
 
@@ -24,7 +24,7 @@ impl Performer {
         owner(&self.gate, user, self.stores.get(queue).name(queue).ok()?)
     }
 
-    /// Checks the put of a user. Returns other records for it if its messages need their owner.
+    /// Checks the put of a user. Returns other records for it if its messages need their owner or sender.
     #[inline(always)]
     pub(super) fn check_put(
         &self,
@@ -46,7 +46,33 @@ impl Performer {
         };
         let needs_owner = self.stores.get(put.queue).needs_owner(put.queue, tags)
             || tags.meets(Tags::HEADER) && put.records.iter().any(names_user);
-        if needs_owner { self.with_owner(user, put) } else { Ok(None) }
+        let records = if needs_owner { self.with_owner(user, put)? } else { None };
+        if !tags.meets(Tags::DEDUPLICATION) && !put.producer.is_some_and(Producer::is_chosen) {
+            return Ok(records);
+        }
+        let put = records.as_ref().map_or(Ok(*put), |records| owned(put, records))?;
+        Ok(self.with_sender(user, &put).or(records))
+    }
+
+    /// Names the user in the messages whose ids or numbers count for each user. Those of SQS count
+    /// for the queue, and random ones need no scope.
+    fn with_sender(&self, user: UserId, put: &Put<'_>) -> Option<Vec<u8>> {
+        let is_numbered = put.producer.is_some_and(Producer::is_chosen);
+        let needs_name = |it: &Record<'_>| {
+            let has_id = it.deduplication_id().is_some_and(|id| !id.starts_with(AFTER));
+            is_numbered || has_id && it.header(SENT).is_none() || it.header(SENDER).is_some()
+        };
+        let name =
+            put.records.iter().any(|it| needs_name(&it)).then(|| self.gate.name_of(user))??;
+        let mut bytes = Vec::new();
+        for message in put.records.iter() {
+            if needs_name(&message) {
+                record::write_with_header(&mut bytes, &message, SENDER, name.as_bytes());
+            } else {
+                record::write(&mut bytes, &Vec::from_iter(message.attributes()), message.payload);
+            }
+        }
+        Some(bytes)
     }
 
     #[cold]

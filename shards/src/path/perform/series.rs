@@ -7,7 +7,7 @@ use ringway_protocol::{Kind, QueueId, Records, Tags};
 use super::Performer;
 use super::owners::owned;
 use crate::limits::{SERIES_BYTES_MAX, SERIES_RECORD_BYTES_MAX};
-use crate::origin::{Identity, Origin};
+use crate::origin::Origin;
 use crate::queue::Stored;
 use crate::queue::trials::{FastPath, Size};
 use crate::shedding::Shed;
@@ -27,7 +27,7 @@ impl Performer {
     ) -> (u64, usize) {
         let (count, frame_bytes) = match kind {
             Kind::Put if !FastPath::PutSeries.is_on() => return (0, 0),
-            Kind::Put => return self.put_series(origin.identity, bytes, &mut out.bytes),
+            Kind::Put => return self.put_series(&origin, bytes, &mut out.bytes),
             _ if self.traces.as_ref().is_some_and(|traces| !traces.is_empty()) => return (0, 0),
             Kind::Take => (self.take_series(origin, bytes, &mut out.bytes), SingleTake::BYTES),
             _ => (self.ack_series(queue, bytes, &mut out.bytes), SingleAck::BYTES),
@@ -65,21 +65,21 @@ impl Performer {
         count
     }
 
-    fn put_series(&mut self, sender: Identity, bytes: &[u8], out: &mut Vec<u8>) -> (u64, usize) {
+    fn put_series(&mut self, origin: &Origin, bytes: &[u8], out: &mut Vec<u8>) -> (u64, usize) {
         let (first, rest) = SinglePut::split_any(bytes).expect("the series begins with it");
         if !rest.is_empty() {
-            return self.put_gathered(sender, first.queue, bytes, out);
+            return self.put_gathered(origin, first.queue, bytes, out);
         }
         // A put that arrives alone pays for the rates of its user on the usual path.
         let is_stored = !self.gate.has_users()
-            && self.put_as_batch(sender, (first.queue, first.record), &[first.ids], out);
+            && self.put_as_batch(origin, (first.queue, first.record), &[first.ids], out);
         if is_stored { (1, bytes.len()) } else { (0, 0) }
     }
 
     #[inline(never)]
     fn put_gathered(
         &mut self,
-        sender: Identity,
+        origin: &Origin,
         queue: QueueId,
         bytes: &[u8],
         out: &mut Vec<u8>,
@@ -89,7 +89,7 @@ impl Performer {
             return (0, 0);
         }
         let Some(room) = self.stores.get(queue).room(queue) else { return (0, 0) };
-        let [paid_messages, paid_bytes] = self.gate.advance(sender.user);
+        let [paid_messages, paid_bytes] = self.gate.advance(origin.identity.user);
         let messages_max = room.messages.min(paid_messages);
         let bytes_max =
             room.bytes.min(paid_bytes).min(Size::SeriesBytes.or(SERIES_BYTES_MAX as usize) as u64);
@@ -107,8 +107,9 @@ impl Performer {
             rest = after;
         }
         let mut done = (gathered.count(), bytes.len() - rest.len());
-        if done.0 > 0 && self.put_as_batch(sender, (queue, &gathered.records), &gathered.ids, out) {
-            let paid = self.gate.pay(sender.user, done.0 as u32, gathered.body_bytes() as usize);
+        if done.0 > 0 && self.put_as_batch(origin, (queue, &gathered.records), &gathered.ids, out) {
+            let paid =
+                self.gate.pay(origin.identity.user, done.0 as u32, gathered.body_bytes() as usize);
             paid.expect("the shard has counted them in advance");
         } else {
             (gathered.refused, done) = (done.0, (0, 0));
@@ -124,7 +125,7 @@ impl Performer {
     #[inline(always)]
     fn put_as_batch(
         &mut self,
-        sender: Identity,
+        origin: &Origin,
         (queue, records): (QueueId, &[u8]),
         requests: &[(u32, u32)],
         out: &mut Vec<u8>,
@@ -139,22 +140,22 @@ impl Performer {
             return false;
         }
         let put = Put::new(queue, records);
-        let is_stored = match self.check_put(sender.user, &put) {
-            Ok(None) => self.try_put(&put),
-            Ok(Some(records)) => owned(&put, &records).is_ok_and(|put| self.try_put(&put)),
+        let is_stored = match self.check_put(origin.identity.user, &put) {
+            Ok(None) => self.try_put(origin, &put),
+            Ok(Some(records)) => owned(&put, &records).is_ok_and(|put| self.try_put(origin, &put)),
             Err(_) => false,
         };
         if is_stored {
             self.needs_no_commit &= !self.stores.get(queue).is_recorded(queue);
-            self.stats().requests.add(sender.interface, requests.len() as u64);
+            self.stats().requests.add(origin.identity.interface, requests.len() as u64);
             write_receipts(&self.stored, requests, out);
         }
         is_stored
     }
 
     #[inline(always)]
-    fn try_put(&mut self, put: &Put<'_>) -> bool {
-        let is_stored = self.stores.of(put.queue).try_put(put, self.now, &mut self.stored);
+    fn try_put(&mut self, origin: &Origin, put: &Put<'_>) -> bool {
+        let is_stored = self.stores.of(put.queue).try_put(put, origin, self.now, &mut self.stored);
         if is_stored {
             self.last_put = (put.queue, self.last_put.1 + put.records.as_bytes().len());
             self.note_put(put);

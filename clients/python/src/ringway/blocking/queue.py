@@ -136,6 +136,7 @@ class Queue(Source, Scheduled):
         headers: Mapping[str, Text] | Iterable[tuple[str, Text]] = (),
         id: Label | None = None,
         tenant: Label | None = None,
+        keep_earlier: bool = False,
         timeout: Seconds | None = None,
     ) -> Placed:
         """Puts one message; see :class:`ringway.NewMessage` for its attributes.
@@ -151,7 +152,7 @@ class Queue(Source, Scheduled):
             NewMessage(b"", *traits, None, id, tenant).record()
             with self._carrier.long_put(), Reading(payload):
                 payload, blob = store(self._carrier, self.ask, payload, timeout)
-                record = NewMessage(payload, *traits, blob, id, tenant).record()
+                record = NewMessage(payload, *traits, blob, id, tenant, keep_earlier).record()
                 return self._put([record], dedup_id is not None, timeout)
         is_plain = not (delay or priority or headers) and at is None and ttl is None
         if is_plain and key is None and dedup_id is None and id is None and tenant is None:
@@ -165,9 +166,8 @@ class Queue(Source, Scheduled):
                 except NoSuchQueue:
                     pass  # the usual way finds the queue again
             return self._put([record], False, timeout)
-        message = NewMessage(
-            payload, key, delay, at, ttl, priority, dedup_id, headers, None, id, tenant
-        )
+        given = key, delay, at, ttl, priority, dedup_id, headers
+        message = NewMessage(payload, *given, None, id, tenant, keep_earlier)
         return self._put([message.record()], dedup_id is not None, timeout)
 
     def put_many(

@@ -45,9 +45,11 @@ class NewMessage:
 
     ``delay`` (seconds from the put) or ``at`` (a time of day) postpones its delivery, and it
     expires after ``ttl`` seconds. ``priority`` is 0 to 7; 7 is delivered first. Messages with one
-    ``key`` keep their order. If the queue has a deduplication window (``dedup``), a message with a
-    known ``dedup_id`` is not stored again. Neither is one with the ``id`` of an unfinished job.
-    The messages of different ``tenant`` values take turns.
+    ``key`` keep their order. The messages of different ``tenant`` values take turns.
+
+    A repeat with a known ``dedup_id``, or with the ``id`` of an unfinished job, is not stored
+    again. If its payload, key or headers differ, or the job's worker puts it, the put raises
+    :class:`ringway.Conflict`. With ``keep_earlier``, such a message is dropped instead.
     """
 
     payload: Text = b""
@@ -61,6 +63,7 @@ class NewMessage:
     blob: Blob | None = None
     id: Label | None = None
     tenant: Label | None = None
+    keep_earlier: bool = False
 
     def record(self) -> bytes:
         """The encoded message. :class:`InvalidArgument` if it does not fit into a record."""
@@ -103,6 +106,8 @@ class NewMessage:
             headers = _with(headers, ID, arguments.new_id(self.id))
         if self.tenant is not None:
             headers = _with(headers, TENANT, arguments.label(self.tenant, "tenant"))
+        if self.keep_earlier:
+            headers = _with(headers, "ringway-keep-earlier", "1")
         for name, value in headers:
             encoded = name.encode()
             if not 0 < len(encoded) < 256:

@@ -115,6 +115,9 @@ class Queue:
                 raise Conflict("the job with this id was cancelled, and is about to end")
             if old.task != entry.task or message.tenant not in (None, old.message.tenant):
                 raise Conflict("an unfinished job of another task or tenant has this id")
+            earlier = old.message.payload, old.message.key
+            if earlier != (message.payload, message.key) and not message.keep_earlier:
+                raise Conflict("an unfinished job with another payload or key has this id")
             return None
         self.jobs[entry.id] = entry
         due = now + delay if at is None else at
@@ -210,6 +213,8 @@ class Queue:
         failure = {"attempt": entry.attempts, "at_ms": round(now * 1000), "error": shortened(error)}
         entry.errors = [*entry.errors, failure][-ERRORS_MAX:]
         limit = int(entry.headers.get(ATTEMPTS, limit or self._options.deliveries_max))
+        if self._options.deliveries_max not in (0, Options().deliveries_max):
+            limit = min(limit, self._options.deliveries_max)
         due = now + (self._backoff(entry.attempts) if delay is None else delay)
         if entry.state == "cancelling":
             self._end(entry, "cancelled", now)

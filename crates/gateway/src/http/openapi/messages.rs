@@ -119,7 +119,8 @@ fn put() -> Endpoint {
 }
 
 fn message() -> ObjectBuilder {
-    let id = "A second message with the id of an unfinished job is not stored.";
+    let id = "A repeat of an unfinished job is not stored, and another job with its id is refused.";
+    let keep_earlier = "Drops this message if its id is known, even if the earlier one differs.";
     let message = closed()
         .about("Either payload or payload_base64 is there.")
         .property("payload", payload())
@@ -134,6 +135,7 @@ fn message() -> ObjectBuilder {
     with_binary_attributes(message)
         .property("id", label().pattern(Some("^[^@]")).about(id))
         .property("tenant", label().about("Tenants take turns."))
+        .property("keep_earlier", boolean().about(keep_earlier))
 }
 
 fn follow() -> ObjectBuilder {

@@ -5,18 +5,20 @@
 //! delivering, showing and copying a message needs its record.
 
 use ringway_protocol::record::{
-    ATTEMPTS, CORRELATION, ID, ON_FAILURE, OWNER, PARTS, RECORD_HEADER_BYTES, REPLY_TO, RESTRICTED,
-    RUN, SESSION, TASK, TENANT,
+    ATTEMPTS, CORRELATION, HANDLER, ID, ON_FAILURE, OWNER, PARTS, RECORD_HEADER_BYTES, REPLY_TO,
+    RESTRICTED, RUN, SESSION, TASK, TENANT,
 };
 use ringway_protocol::{Record, record};
 
 use crate::containers::heap::heap;
 use crate::containers::varint::{read_lengths, write_lengths};
+use crate::log::content::Content;
 use crate::log::dead_letter::QUEUE_HEADER;
 use crate::log::piece::Budget;
 
 /// The headers that the server itself reads.
-const KEPT_HEADERS: [&str; 13] = [
+const KEPT_HEADERS: [&str; 14] = [
+    HANDLER,
     REPLY_TO,
     CORRELATION,
     RUN,
@@ -233,11 +235,25 @@ fn write_stub(record: &Record<'_>, stub: &mut Vec<u8>) {
     const USUAL_BYTES: usize = 128;
     stub.clear();
     stub.reserve(USUAL_BYTES);
-    stub.extend_from_slice(PLAIN);
-    record.copy_attributes(stub, |name| KEPT_HEADERS.iter().any(|kept| kept.as_bytes() == name));
-    let length = (stub.len() - RECORD_HEADER_BYTES) as u16;
-    stub[..2].copy_from_slice(&length.to_le_bytes());
-    stub[4..6].copy_from_slice(&length.to_le_bytes());
+    write_attributes(stub, |out| {
+        let is_kept = |name: &[u8]| KEPT_HEADERS.iter().any(|kept| kept.as_bytes() == name);
+        record.copy_attributes(out, is_kept);
+        // A later put with its id is compared with it.
+        if record.own_id().is_some() {
+            Content::of(record).write_summary(out);
+        }
+    });
+}
+
+/// Appends a record without a payload, with the encoded attributes that `write` appends.
+#[inline]
+pub(crate) fn write_attributes(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = out.len();
+    out.extend_from_slice(PLAIN);
+    write(out);
+    let length = (out.len() - start - RECORD_HEADER_BYTES) as u16;
+    out[start..][..2].copy_from_slice(&length.to_le_bytes());
+    out[start..][4..6].copy_from_slice(&length.to_le_bytes());
 }
 
 heap!(Outline: lengths, marks, stubs, stub_starts);

@@ -15,7 +15,7 @@ use ringway_protocol::reply::{RangeVerdict, Settlement};
 use ringway_protocol::request::{Put, Settle};
 use ringway_protocol::{Code, QueueId, Records, Rejection, Tags};
 
-use super::PAUSED;
+use super::{PAUSED, Turn};
 use crate::clock::Now;
 use crate::state::control::tracking::Putting;
 use crate::state::free::{FULL, Wanted, find_room};
@@ -52,8 +52,8 @@ impl Store {
         self.prepared.drop(number);
     }
 
-    /// Stores the copy of a batch. Fails only if the queue has been deleted, since its limits, its
-    /// quotas and a pause do not apply to a batch that was accepted before.
+    /// Stores the copy of a batch. Fails only if the queue has been deleted, or another message has
+    /// got one of its ids. Limits, quotas and a pause do not apply to a batch that was accepted.
     pub fn store_prepared(
         &mut self,
         queue: QueueId,
@@ -64,7 +64,7 @@ impl Store {
         let (bytes, count) = self.prepared.take_records(number);
         let records = Records::parse(&bytes, count).expect("it was valid when it came");
         let put = Put::new(queue, records);
-        let outcome = match self.store(&put, true, now, stored) {
+        let outcome = match self.store(&put, Turn::First, now, stored) {
             Err(why) if why.code != Code::NoSuchQueue => self.store_anyway(&put, now, stored),
             outcome => outcome,
         };
@@ -83,7 +83,7 @@ impl Store {
         let (options, pause, quotas) = (queue.options, queue.pause, queue.quotas);
         (queue.options.messages_max, queue.options.bytes_max) = (u64::MAX, u64::MAX);
         (queue.pause.puts, queue.quotas) = (false, 0);
-        let outcome = self.store(put, true, now, stored);
+        let outcome = self.store(put, Turn::First, now, stored);
         let queue = self.catalog.get_mut(put.queue)?;
         (queue.options, queue.pause, queue.quotas) = (options, pause, quotas);
         queue.note_specialities();
@@ -107,13 +107,14 @@ impl Store {
         let mut scratch = self.scratch.take();
         scratch.ids.clear();
         queue.decide(put.records, now, &mut scratch);
+        let checked = queue.check_duplicates(put.records, now, &scratch);
         if !scratch.ids.is_empty() {
             queue.memory().window.withdraw();
         }
         let (new, bytes) = scratch.new_messages(put.records);
         self.scratch.put_back(scratch);
-        if new == 0 {
-            return Ok(());
+        if new == 0 || checked.is_err() {
+            return checked;
         }
         if queue.quotas != 0 {
             self.check_quotas(put.queue, new, bytes)?;

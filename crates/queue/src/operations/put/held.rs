@@ -185,7 +185,7 @@ impl Store {
             Err(FULL)
         } else {
             let records = Records::parse(&bytes, count).expect("it was valid when it came");
-            self.store(&Put { queue, producer, records }, true, now, stored)
+            self.store(&Put { queue, producer, records }, super::Turn::First, now, stored)
         };
         self.held_puts.return_records(held, bytes);
         outcome

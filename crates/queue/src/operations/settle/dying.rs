@@ -18,6 +18,7 @@ use crate::clock::{Now, deadline_ns};
 use crate::log::dead_letter::{DeadLetter, LastError, Reason};
 use crate::log::notices::{Condemned, Notice};
 use crate::log::piece::Piece;
+use crate::operations::settle::failures::Failure;
 use crate::state::caller::Caller;
 use crate::state::control::tracking::Letter;
 use crate::state::ending::Ending;
@@ -74,7 +75,7 @@ impl Store {
                 piece = rest;
                 continue;
             }
-            self.note_failure(holder, &message, reason);
+            self.note_failure(holder, &message, Failure::Died(reason));
             match self.send_told(holder, &message, reason, now) {
                 Err(_) => self.keep_pending(holder, message, reason, claimed, now),
                 Ok(()) if reason == Reason::Expired => {

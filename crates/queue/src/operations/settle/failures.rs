@@ -6,9 +6,9 @@
 
 use ringway_jobs::words::{FailedJob, FailureCall, TaskHandlers, to_json};
 use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
-use ringway_protocol::record::{ON_FAILURE, TASK, TENANT, check_label};
+use ringway_protocol::record::{HANDLER, ON_FAILURE, TASK, TENANT, check_label};
 use ringway_protocol::request::Put;
-use ringway_protocol::{Attribute, LeaseId, QueueId, Records, Rejection, record};
+use ringway_protocol::{Attribute, FullPolicy, LeaseId, QueueId, Records, Rejection, record};
 use ringway_workflows::words::fields;
 
 use crate::clock::Now;
@@ -17,10 +17,20 @@ use crate::log::dead_letter::{QUEUE_HEADER, Reason};
 use crate::log::failure_kind::task_of;
 use crate::log::piece::Piece;
 use crate::state::control::label::Label;
+use crate::state::ending::Ending;
+use crate::state::free::HANDLER_PRIORITY;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::Found;
 use crate::state::placements::Stored;
 use crate::store::Store;
+
+/// Why a job has failed for good.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Failure {
+    Died(Reason),
+    /// A full queue has dropped it. Its record need not be in memory.
+    Dropped,
+}
 
 impl Store {
     /// Stores the failure handlers of a pool's tasks. Returns false if the lease that shows the
@@ -63,17 +73,18 @@ impl Store {
 
     /// Notes the job for a message that has failed for good in a group. Its record must be in
     /// memory if it may have a handler.
-    pub(crate) fn note_failure(&mut self, holder: GroupSlot, one: &Piece, reason: Reason) {
+    pub(crate) fn note_failure(&mut self, holder: GroupSlot, one: &Piece, failure: Failure) {
         let queue = self.catalog.at(holder.slot);
         if !queue.may_have_handlers() || !queue.answers(holder.group) {
             return;
         }
         let (name, has_room) =
             (queue.name.as_str(), !self.segments.changes.lacks_room(holder.slot));
-        let Some((failed, _)) = record::first(self.segments[one.segment].record(one.offset)) else {
-            return;
-        };
-        if reason == Reason::Expired && super::dying::has_next_attempt(&failed) {
+        let segment = &self.segments[one.segment];
+        let is_loaded = segment.has_record(one.sequence);
+        let whole = is_loaded.then(|| record::first(segment.record(one.offset))).flatten();
+        let failed = whole.map_or_else(|| self.segments.traits_of(one), |it| it.0);
+        if failure == Failure::Died(Reason::Expired) && super::dying::has_next_attempt(&failed) {
             return;
         }
         // The letter of another queue has had its handler there.
@@ -84,7 +95,14 @@ impl Store {
         let some_text = |bytes: &[u8]| (!bytes.is_empty()).then(|| text(bytes));
         let told = self.callers.told.get(&(queue.id, holder.group, one.sequence));
         let error = told.map(|it| it.sentence()).filter(|it| !it.is_empty());
-        let (label, has_payload) = (Label::of(&failed), failed.blob().is_none() && has_room);
+        let error = match failure {
+            Failure::Died(reason) => {
+                error.map_or_else(|| reason.error(one.deliveries), str::to_owned)
+            }
+            Failure::Dropped => Ending::Dropped.error().unwrap_or_default().to_owned(),
+        };
+        let (label, has_payload) =
+            (Label::of(&failed), is_loaded && failed.blob().is_none() && has_room);
         let (payload, payload_base64) =
             if has_payload { fields(failed.payload) } else { (None, None) };
         let mut call = FailureCall {
@@ -94,7 +112,7 @@ impl Store {
                 id: some_text(label.id),
                 task: some_text(label.task).or_else(|| task_of(&failed)),
                 attempts: one.deliveries,
-                error: error.map_or_else(|| reason.error(one.deliveries), str::to_owned),
+                error,
                 payload,
                 payload_base64,
             }],
@@ -104,10 +122,12 @@ impl Store {
             (call.args[0].payload, call.args[0].payload_base64) = (None, None);
             json = to_json(&call);
         }
-        let priority = failed.traits().priority;
+        let drops = queue.options.full_policy == FullPolicy::DropOldest;
+        let priority = if drops { HANDLER_PRIORITY as u8 } else { failed.traits().priority };
         let attributes = [
             Some(Attribute::Header { name: TASK, value: handler }),
             failed.tenant().map(|value| Attribute::Header { name: TENANT, value }),
+            drops.then_some(Attribute::Header { name: HANDLER, value: b"1" }),
             (priority > 0).then_some(Attribute::Priority(priority)),
             (queue.options.ttl_ms > 0).then_some(Attribute::TimeToLiveMs(HANDLER_TTL_MS)),
         ];

@@ -15,6 +15,7 @@ use crate::log::notices::Condemned;
 use crate::log::piece::Piece;
 use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
+use crate::operations::settle::failures::Failure;
 use crate::state::control::tracking::Letter;
 use crate::state::delayed::PENDING_NS;
 use crate::state::ending::Ending;
@@ -75,7 +76,7 @@ impl Store {
             if reason != Reason::Expired && !self.needs_letter_now(holder, &one, reason, now) {
                 continue;
             }
-            self.note_failure(holder, &one, reason);
+            self.note_failure(holder, &one, Failure::Died(reason));
             if !run.as_mut().is_some_and(|run| run.join(&one))
                 && let Some(before) = run.replace(one)
             {

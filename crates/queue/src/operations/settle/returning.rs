@@ -1,5 +1,6 @@
 //! Brings messages back that were not acknowledged: at once, or after a delay.
 
+use ringway_jobs::definition::attempts_ceiling;
 use ringway_protocol::request::{BACK_OFF, DEAD_LETTER};
 
 use crate::clock::{Now, deadline_ns};
@@ -403,6 +404,7 @@ impl Store {
 impl Queue {
     /// Returns how many messages at the front of a piece have the same limit of attempts, and that
     /// limit or 0. A job's own limit comes first, then that of its pool, then that of the queue.
+    /// But a limit that was chosen for the queue is never exceeded.
     #[inline]
     pub fn attempts_max(&self, segments: &Segments, piece: &Piece, pool_limit: u32) -> (u32, u32) {
         let queue_limit = self.options.deliveries_max;
@@ -415,7 +417,8 @@ impl Queue {
             is_alike = is_alike && traits.attempts_max() == own;
             count += u32::from(is_alike);
         });
-        (count, own.unwrap_or(if pool_limit > 0 { pool_limit } else { queue_limit }))
+        let limit = own.unwrap_or(if pool_limit > 0 { pool_limit } else { queue_limit });
+        (count, limit.min(attempts_ceiling(&self.options, self.features())))
     }
 }
 

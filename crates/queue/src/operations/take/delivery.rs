@@ -147,7 +147,8 @@ impl Delivery<'_> {
         let Self { take, group, consumer, now } = self;
         let count = pieces.iter().map(|piece| piece.count).sum();
         pin(segments, pieces, taken);
-        let holder = queue.groups.at_mut(group);
+        let (holder, slot) = (queue.groups.at_mut(group), take.queue.slot() as u32);
+        holder.note_consumer(slot, &mut segments.changes);
         holder.counters.takes += u64::from(count);
         let takes = holder.counters.takes;
         (taken.count, taken.dropped) = (count, std::mem::take(&mut holder.untold_drops));
@@ -155,7 +156,6 @@ impl Delivery<'_> {
             settle_at_once(queue, group, pieces, segments, wheel, now);
         } else {
             holder.leased += u64::from(count);
-            let slot = take.queue.slot() as u32;
             let lease_ms = if take.lease_ms == 0 { queue.options.lease_ms } else { take.lease_ms };
             let ends_ns = deadline_ns(now.ns, lease_ms);
             let terms = Terms { slot, group, consumer, ends_ns };

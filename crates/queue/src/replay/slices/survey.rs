@@ -16,6 +16,7 @@ use crate::log::logs::{SCHEDULED, priority_of};
 use crate::operations::blobs::DROPPED;
 use crate::replay::payloads::{visit_blobs, visit_messages};
 use crate::state::control::jobs::noted::{FORGOTTEN, KEPT, MOVED_ON, REPLAYED};
+use crate::state::dedup::{ids_max, remembered_id};
 
 /// Says which slices need a change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,6 +64,7 @@ impl Kind {
             | Change::Altered { .. }
             | Change::Group { .. }
             | Change::GroupNumbered { .. }
+            | Change::Consumed { .. }
             | Change::Joined { .. }
             | Change::GroupDeleted { .. } => Self::Definition,
             Change::Paused { .. }
@@ -222,20 +224,27 @@ pub(super) struct Ids {
     /// Ids with a lower number or an earlier time are forgotten.
     pub first: u64,
     pub first_ms: u64,
+    /// The changes that have switched `dedup_ms` on or off, in turn.
+    switches: Vec<Position>,
 }
 
 impl Ids {
-    fn set_limits(&mut self, options: &QueueOptions) {
-        (self.count_max, self.window_ms) = (options.dedup_messages(), options.dedup_ms);
+    /// Returns true if the queue has `dedup_ms` after the change at a position.
+    pub fn has_dedup_at(&self, position: Position) -> bool {
+        self.switches.partition_point(|it| *it <= position) % 2 == 1
+    }
+
+    fn set_limits(&mut self, options: &QueueOptions, position: Position) {
+        (self.count_max, self.window_ms) = (ids_max(options), options.dedup_ids_ms());
+        if self.has_dedup_at(position) != (options.dedup_ms > 0) {
+            self.switches.push(position);
+            self.first = if options.dedup_ms == 0 { self.count } else { self.first };
+        }
     }
 
     fn forget_old(&mut self, now: Now) {
-        if self.window_ms == 0 {
-            self.first = self.count;
-        } else {
-            self.first = self.first.max(self.count.saturating_sub(self.count_max.into()));
-            self.first_ms = self.first_ms.max((now.ms() + 1).saturating_sub(self.window_ms.into()));
-        }
+        self.first = self.first.max(self.count.saturating_sub(self.count_max.into()));
+        self.first_ms = self.first_ms.max((now.ms() + 1).saturating_sub(self.window_ms.into()));
     }
 }
 
@@ -293,7 +302,7 @@ impl<'a> Survey<'a> {
         block.note(step)?;
         if let Change::Declared { queue: id, options, .. } = step.change {
             let mut queue = Surviving { id, declared: step.position, ids: Ids::default() };
-            queue.ids.set_limits(&options);
+            queue.ids.set_limits(&options, step.position);
             return self.queues.insert(step.slot, queue).map_or(Ok(()), |_| Err(UNFIT));
         }
         let queue = self.queues.get_mut(&step.slot).ok_or(UNFIT)?;
@@ -316,13 +325,14 @@ impl<'a> Survey<'a> {
             Change::Deleted { .. } => _ = self.queues.remove(&step.slot),
             Change::Altered { options, .. } => {
                 queue.ids.forget_old(step.now);
-                queue.ids.set_limits(&options);
+                queue.ids.set_limits(&options, step.position);
             }
             Change::Remembered { hashes, .. } => queue.ids.count += hashes.len() as u64 / 16,
             Change::Stored { count, records, .. } | Change::Identified { count, records, .. } => {
                 let records = Records::parse(records, count)?;
                 if records.tags().meets(Tags::DEDUPLICATION) {
-                    let ids = records.iter().filter_map(|it| it.deduplication_id());
+                    let has_dedup = queue.ids.has_dedup_at(step.position);
+                    let ids = records.iter().filter_map(|it| remembered_id(&it, has_dedup));
                     queue.ids.count += ids.count() as u64;
                     block.add(Kind::Ids, step.slot, 0, 0);
                 }

@@ -2,7 +2,7 @@
 //!
 //! A job ends when its message [ends](crate::state::ending) for the oldest group of the queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringway_jobs::words::State;
 use ringway_protocol::record::{CHOSEN, ID};
@@ -54,6 +54,8 @@ pub(crate) struct Claims {
     pub added: Vec<u32>,
     /// The ids of finished jobs that begin again, and their new sequences.
     pub reused: BTreeMap<u128, u64>,
+    /// The sequences of unfinished jobs whose ids count as those of finished ones.
+    pub passed: BTreeSet<u64>,
     /// The messages with the id of a known job: their index, the slot of that job, and for an
     /// unfinished one or one of this put its sequence.
     pub known: Vec<(usize, u32, Option<u64>)>,
@@ -396,7 +398,10 @@ impl Claims {
                     self.added.push(jobs.add(id, next[log]));
                     next[log]
                 }
-                Some((id, Some(slot))) if jobs[slot].state.is_finished() => {
+                Some((id, Some(slot)))
+                    if jobs[slot].state.is_finished()
+                        || self.passed.contains(&jobs[slot].sequence) =>
+                {
                     *self.reused.entry(id).or_insert(next[log])
                 }
                 Some((_, Some(slot))) => jobs[slot].sequence,

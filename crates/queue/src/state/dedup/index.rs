@@ -1,43 +1,26 @@
 //! Finds the number of an id by its digest, usually with access to a single cache line. This is a
-//! hash table with linear hashing and buckets of fifteen slots.
+//! hash table with linear hashing and buckets of seven slots.
 //!
-//! A slot contains a tag of nine bits from the digest, and the lowest 23 bits of the id's number.
-//! The full digest in the history then shows whether it is the right id. A bucket has its newest
-//! slots first. Old slots are not removed. Instead, a new slot pushes the last one out of its
-//! bucket. If the id of that slot is still remembered, the slot moves to another bucket that is
-//! chained to the first one. This happens to a few slots in a thousand. The index grows and shrinks
-//! by one bucket at a time, so no call moves more than a few ids.
-//!
-//! The lowest bits of a number repeat after eight million ids. Before that, sweeps empty each slot
-//! whose number has been forgotten, some buckets at a time. So an old slot is never mistaken for a
-//! new one.
+//! A slot contains a tag of 16 bits from the digest, and the lowest 48 bits of the id's number,
+//! which last for a year at ten million ids a second. The full digest in the history then shows
+//! whether it is the right id. A bucket has its newest slots first. Old slots are not removed.
+//! Instead, a new slot pushes the last one out of its bucket. If the id of that slot is still
+//! remembered, the slot moves to another bucket that is chained to the first one. The index grows
+//! and shrinks by one bucket at a time, so no call moves more than a few ids.
 
 use ringway_memory::prefetch;
 
-use super::window::{CHUNK_ENTRIES, Digest};
+use super::window::Digest;
 use crate::containers::pages::{Pages, place_of, whole_of};
 
 /// Average number of ids in a bucket at which the index grows.
-const LOAD_MAX: usize = 7;
+const LOAD_MAX: usize = 4;
 /// Average number of ids in a bucket below which the index shrinks.
-const LOAD_MIN: usize = 2;
-/// The number of sweeps after which each bucket has been swept once. There is one sweep for each
-/// chunk of ids.
-const SWEEPS: usize = IDS_MAX as usize / CHUNK_ENTRIES;
+const LOAD_MIN: usize = 1;
 /// Slots of a bucket. Together with the link to the next bucket they fill a cache line.
-const SLOTS: usize = 15;
-/// The number of bits of an id's number in a slot.
-const NUMBER_BITS: u32 = 23;
+const SLOTS: usize = 7;
 /// The bits of a slot that belong to the number. The remaining bits are the tag.
-pub const NUMBER_MASK: u32 = (1 << NUMBER_BITS) - 1;
-/// The number of ids after which the same bits are used again.
-pub const NUMBERS: u64 = 1 << NUMBER_BITS;
-/// The maximum number of ids in a window. It is a quarter of [`NUMBERS`], so that there is time to
-/// empty the slots of forgotten ids before their bits are used again.
-pub const IDS_MAX: u32 = 1 << (NUMBER_BITS - 2);
-
-// If the index grows meanwhile, a round of sweeps takes up to twice as long.
-const _: () = assert!(2 * IDS_MAX as u64 + 2 * (SWEEPS * CHUNK_ENTRIES) as u64 <= NUMBERS);
+const NUMBER_MASK: u64 = (1 << 48) - 1;
 
 /// The numbers of ids by their digests.
 #[derive(Debug, Default)]
@@ -46,23 +29,21 @@ pub struct Index {
     /// Buckets that are chained to full ones, and the link to the first free one.
     chained: Pages<Bucket>,
     free: u32,
-    /// The bucket that was swept last.
-    swept: usize,
     /// Slots that are being moved between buckets, each with its new bucket.
-    gathered: Vec<(u32, u32)>,
+    gathered: Vec<(u64, u32)>,
 }
 
 /// Returns the tag of a digest at its position in a slot. It is never 0.
 #[inline]
-fn tag_of(digest: Digest) -> u32 {
-    (digest.high() as u32 & !NUMBER_MASK).max(NUMBER_MASK + 1)
+fn tag_of(digest: Digest) -> u64 {
+    (digest.tag() << 48).max(NUMBER_MASK + 1)
 }
 
 impl Index {
     pub fn bytes(&self) -> usize {
         self.buckets.bytes()
             + self.chained.bytes()
-            + self.gathered.capacity() * size_of::<(u32, u32)>()
+            + self.gathered.capacity() * size_of::<(u64, u32)>()
     }
 
     /// Returns the bucket of a digest.
@@ -96,7 +77,7 @@ impl Index {
     fn find_alike<'a, T>(
         &'a self,
         mut bucket: &'a Bucket,
-        tag: u32,
+        tag: u64,
         span: Span,
         mut answer: impl FnMut(u64) -> Option<T>,
     ) -> Option<T> {
@@ -135,25 +116,25 @@ impl Index {
             // Nearly all ids are new, and for them one comparison with the bucket is sufficient.
             if (bucket.may_have(tag) || bucket.more() != 0)
                 && self.is_noted(bucket, tag, span, |number| {
-                    digest_of(number) == *digest && !is_over(number)
+                    digest_of(number).has_id_of(*digest) && !is_over(number)
                 })
             {
                 return false;
             }
-            self.place(at, tag | span.next as u32 & NUMBER_MASK, span);
+            self.place(at, tag | span.next & NUMBER_MASK, span);
             (span.next, span.len) = (span.next + 1, span.len + 1);
         }
         true
     }
 
     #[inline(never)]
-    fn is_noted(&self, bucket: &Bucket, tag: u32, span: Span, is: impl Fn(u64) -> bool) -> bool {
+    fn is_noted(&self, bucket: &Bucket, tag: u64, span: Span, is: impl Fn(u64) -> bool) -> bool {
         self.find_alike(bucket, tag, span, |number| is(number).then_some(())).is_some()
     }
 
     /// Removes the number of a digest, if the index contains it.
     pub fn remove(&mut self, digest: Digest, number: u64) {
-        let slot = tag_of(digest) | number as u32 & NUMBER_MASK;
+        let slot = tag_of(digest) | number & NUMBER_MASK;
         let bucket = self.buckets.get_mut(self.bucket_of(digest));
         let (mut taken, mut link) = (bucket.take(slot), bucket.more());
         while !taken && link != 0 {
@@ -195,34 +176,6 @@ impl Index {
         }
     }
 
-    /// Empties slots in some buckets whose numbers have been forgotten. Must be called once for
-    /// each chunk of ids.
-    #[cold]
-    pub fn sweep(&mut self, span: Span) {
-        for _ in 0..self.buckets.len.div_ceil(SWEEPS) {
-            self.swept = (self.swept + 1) % self.buckets.len;
-            let bucket = self.buckets.get_mut(self.swept);
-            bucket.sweep(span);
-            let start = bucket.more();
-            if start != 0 && self.sweep_chain(start, span) {
-                self.buckets.get_mut(self.swept).set_more(0);
-                self.free_chain(start);
-            }
-        }
-    }
-
-    /// Sweeps a chain of buckets. Returns true if all of them are empty.
-    fn sweep_chain(&mut self, mut link: u32, span: Span) -> bool {
-        let mut empty = true;
-        while link != 0 {
-            let chained = self.chained.get_mut(link as usize - 1);
-            chained.sweep(span);
-            empty &= chained.slots()[0] == 0;
-            link = chained.more();
-        }
-        empty
-    }
-
     /// Empties a bucket and its chain, and appends their used slots to `gathered`.
     fn gather(&mut self, bucket: usize, span: Span) {
         let mut emptied = std::mem::replace(self.buckets.get_mut(bucket), Bucket::EMPTY);
@@ -239,7 +192,7 @@ impl Index {
     }
 
     /// Inserts the gathered slots into their buckets, the oldest first.
-    fn place_gathered(&mut self, span: Span, bucket_of: impl Fn(u32) -> usize) {
+    fn place_gathered(&mut self, span: Span, bucket_of: impl Fn(u64) -> usize) {
         let mut gathered = std::mem::take(&mut self.gathered);
         // Finding the new bucket may read distant memory. This loop does nothing else, so that the
         // CPU can load for many slots at the same time.
@@ -256,7 +209,7 @@ impl Index {
     }
 
     #[inline]
-    fn place(&mut self, bucket: usize, slot: u32, span: Span) {
+    fn place(&mut self, bucket: usize, slot: u64, span: Span) {
         let first = self.buckets.get_mut(bucket);
         let last = first.put(slot);
         let more = first.more();
@@ -271,7 +224,7 @@ impl Index {
     /// number has been forgotten, frees the chain instead, since all slots in it are older. Returns
     /// the new link to the chain.
     #[cold]
-    fn chain(&mut self, start: u32, mut slot: u32, span: Span) -> u32 {
+    fn chain(&mut self, start: u32, mut slot: u64, span: Span) -> u32 {
         if !span.has(slot) {
             self.free_chain(start);
             return 0;
@@ -299,7 +252,7 @@ impl Index {
         self.add_chained(slot)
     }
 
-    fn add_chained(&mut self, slot: u32) -> u32 {
+    fn add_chained(&mut self, slot: u64) -> u32 {
         let mut bucket = Bucket::EMPTY;
         bucket.put(slot);
         if self.free == 0 {
@@ -336,26 +289,25 @@ pub struct Span {
 impl Span {
     /// Returns the complete number of a slot, or `None` if that number is no longer remembered.
     #[inline]
-    pub fn number(self, slot: u32) -> Option<u64> {
-        let before_last = (self.next as u32).wrapping_sub(slot).wrapping_sub(1) & NUMBER_MASK;
-        let before_last = u64::from(before_last);
+    pub fn number(self, slot: u64) -> Option<u64> {
+        let before_last = self.next.wrapping_sub(slot).wrapping_sub(1) & NUMBER_MASK;
         (before_last < self.len).then(|| self.next - 1 - before_last)
     }
 
     /// Returns true if a slot is in use. An empty slot has no tag.
     #[inline]
-    pub fn has(self, slot: u32) -> bool {
+    pub fn has(self, slot: u64) -> bool {
         slot > NUMBER_MASK && self.number(slot).is_some()
     }
 }
 
-/// A bucket of the index, which fills one cache line. It has fifteen slots and a link to the next
+/// A bucket of the index, which fills one cache line. It has seven slots and a link to the next
 /// bucket: its index in `chained` plus one, or 0 if there is none.
 ///
 /// A slot contains a tag and the lowest bits of an id's number.
 #[repr(align(64))]
 #[derive(Clone, Copy, Debug)]
-pub struct Bucket([u32; SLOTS + 1]);
+pub struct Bucket([u64; SLOTS + 1]);
 
 const _: () = assert!(size_of::<Bucket>() == 64, "a bucket is a cache line");
 
@@ -363,22 +315,22 @@ impl Bucket {
     pub const EMPTY: Self = Self([0; SLOTS + 1]);
 
     #[inline]
-    pub fn slots(&self) -> &[u32] {
+    pub fn slots(&self) -> &[u64] {
         &self.0[..SLOTS]
     }
 
     #[inline]
     pub fn more(&self) -> u32 {
-        self.0[SLOTS]
+        self.0[SLOTS] as u32
     }
 
     pub fn set_more(&mut self, more: u32) {
-        self.0[SLOTS] = more;
+        self.0[SLOTS] = more.into();
     }
 
     /// Inserts a slot at the front. Returns the last one, which no longer fits.
     #[inline]
-    pub fn put(&mut self, slot: u32) -> u32 {
+    pub fn put(&mut self, slot: u64) -> u64 {
         // A copy of fixed size stays in registers, whereas moving elements within a slice needs a
         // call.
         let before = self.0;
@@ -389,26 +341,17 @@ impl Bucket {
 
     /// Removes a slot, and moves the following ones up. Returns false if the slot is not in this
     /// bucket.
-    pub fn take(&mut self, slot: u32) -> bool {
+    pub fn take(&mut self, slot: u64) -> bool {
         let Some(at) = self.slots().iter().position(|it| *it == slot) else { return false };
         self.0.copy_within(at + 1..SLOTS, at);
         self.0[SLOTS - 1] = 0;
         true
     }
 
-    /// Empties the slots whose numbers are no longer remembered.
-    pub fn sweep(&mut self, span: Span) {
-        for slot in &mut self.0[..SLOTS] {
-            if !span.has(*slot) {
-                *slot = 0;
-            }
-        }
-    }
-
     /// Returns false if no slot has this tag. Compares the whole cache line at once, including the
     /// link, so it can return true by mistake.
     #[inline]
-    pub fn may_have(&self, tag: u32) -> bool {
+    pub fn may_have(&self, tag: u64) -> bool {
         self.0.iter().fold(false, |found, slot| found | (slot & !NUMBER_MASK == tag))
     }
 }

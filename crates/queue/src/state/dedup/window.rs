@@ -1,9 +1,10 @@
 //! Remembers the deduplication ids of recent messages, and the sequences of these messages.
 //!
-//! An id is represented by a seeded 128-bit hash. It takes 16 bytes, up to 16 more if it arrives
-//! alone, and about 9 in the index. The chance that two of a million ids have the same hash is
-//! about 10^-27. The hash is not cryptographic: a client that may put to a queue could construct an
-//! id with the same hash as another one, so that a message is lost as a duplicate.
+//! An id is represented by a digest: a seeded hash of 96 bits of the id and its scope, and 32 bits
+//! for the [content](crate::log::content) of its message. It takes 16 bytes, up to 16 more if it
+//! arrives alone, and about 18 in the index. The chance that two of a million ids have the same
+//! hash is about 10^-17. The hash is not cryptographic: a client that may put to a queue could
+//! construct an id with the same hash as another one.
 //!
 //! Checking whether an id is new and remembering it is a single step: [`Window::note`], before the
 //! message is stored. Then [`Window::answer`] must follow, or [`Window::withdraw`] if the message
@@ -12,16 +13,18 @@
 use std::collections::VecDeque;
 use std::io;
 
+use ringway_protocol::Record;
 use ringway_protocol::limits::PUT_STRETCHES_MAX;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::TIME_BYTES;
-use super::index::{IDS_MAX, Index, Span};
+use super::index::{Index, Span};
 use crate::log::changes::Change;
+use crate::log::content::Content;
 
 /// Maximum number of buckets that the index removes for each chunk of ids that is forgotten. A full
-/// index has one bucket per seven ids, and it starts to shrink at one bucket per two ids.
-const SHRUNK_PER_CHUNK: usize = 512;
+/// index has one bucket per four ids, and it starts to shrink at one bucket per id.
+const SHRUNK_PER_CHUNK: usize = 1_024;
 /// Maximum number of hashes in one change.
 const HASHES_MAX: u64 = 4_096;
 /// The number of ids in a chunk. They take 16 KiB.
@@ -42,10 +45,9 @@ const EXPIRED_MAX: u64 = 64;
 /// The index of a few chunks has no more bytes.
 const SMALL_INDEX_BYTES: usize = 48 << 10;
 
-const _: () = assert!(
-    ringway_protocol::options::DEDUP_MESSAGES_MAX <= IDS_MAX,
-    "a window remembers as many as a queue may be declared with"
-);
+/// The bits of a digest that stand for the id.
+const ID_BITS: u32 = 96;
+const ID_MASK: u128 = (1 << ID_BITS) - 1;
 
 /// The hash of an id, which represents it in a window.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -55,9 +57,28 @@ impl Digest {
     /// Represents a record without an id. No id has this digest.
     pub(super) const NONE: Self = Self(0);
 
+    /// Returns the digest of an id with unknown content. Before format 14, all were like that.
     #[inline]
     pub fn of(id: &[u8], seed: u64) -> Self {
         Self(xxh3_128_with_seed(id, seed).max(1))
+    }
+
+    /// Returns the digest of the message with this id and content.
+    #[inline]
+    pub(crate) fn of_message(id: &[u8], content: Content, seed: u64) -> Self {
+        let Self(whole) = Self::of(id, seed ^ content.scope);
+        Self(content.hash.map_or(whole, |it| u128::from(it) << ID_BITS | whole & ID_MASK))
+    }
+
+    /// Returns true if the content of a message or of the earlier one with its id is unknown.
+    pub(crate) fn may_repeat(message: &Record<'_>, earlier: Self, seed: u64) -> bool {
+        let (content, id) = (Content::of(message), message.deduplication_id().unwrap_or_default());
+        content.hash.is_none() || earlier == Self::of(id, seed ^ content.scope)
+    }
+
+    #[inline]
+    pub(super) fn has_id_of(self, other: Self) -> bool {
+        (self.0 ^ other.0) & ID_MASK == 0
     }
 
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
@@ -73,9 +94,10 @@ impl Digest {
         self.0 as u64
     }
 
+    /// Returns 16 bits of the id that [`Digest::low`] does not have.
     #[inline]
-    pub(super) fn high(self) -> u64 {
-        (self.0 >> 64) as u64
+    pub(super) fn tag(self) -> u64 {
+        u64::from((self.0 >> 64) as u16)
     }
 }
 
@@ -116,14 +138,14 @@ impl Window {
     /// allocates no memory before the first id. The seed should be hard to guess.
     pub fn new(seed: u64, window_ms: u64, ids_max: u32) -> Self {
         let (history, index) = (History::new(0), Index::default());
-        let ids_max = ids_max.min(IDS_MAX).into();
+        let ids_max = ids_max.into();
         Self { seed, limits: Limits { window_ms, ids_max, floor: 0 }, history, index }
     }
 
     /// Changes the limits. Larger limits do not bring back ids that were outside of the window.
     pub fn set_limits(&mut self, window_ms: u64, ids_max: u32, now_ms: u64) {
         self.raise_floor(now_ms);
-        (self.limits.window_ms, self.limits.ids_max) = (window_ms, ids_max.min(IDS_MAX).into());
+        (self.limits.window_ms, self.limits.ids_max) = (window_ms, ids_max.into());
     }
 
     /// Leaves the ids outside of the window out of checkpoints, although their chunk stays.
@@ -189,6 +211,11 @@ impl Window {
         }
     }
 
+    /// Returns true if some id is in the window.
+    pub fn has_any(&self, now_ms: u64) -> bool {
+        !self.is_empty() && self.limits.has(&self.history, self.history.next - 1, now_ms)
+    }
+
     /// Returns true if so many further ids would push one out before its time is over.
     pub fn lacks_room_for(&self, count: u64, now_ms: u64) -> bool {
         let (Span { next, len, .. }, answered) = (self.history.span(), self.history.answered());
@@ -196,10 +223,20 @@ impl Window {
         last_lost.is_some_and(|it| it >= next - len && self.limits.has(&self.history, it, now_ms))
     }
 
-    /// Returns the digest of an id. It depends on the window's seed.
+    /// Returns the digest of an id with unknown content. It depends on the window's seed.
     #[inline]
     pub fn digest(&self, id: &[u8]) -> Digest {
         Digest::of(id, self.seed)
+    }
+
+    /// Returns the digest of a message with this id.
+    #[inline]
+    pub fn digest_message(&self, id: &[u8], message: &Record<'_>, now_ms: u64) -> Digest {
+        let content = Content::of(message);
+        // Before format 14, ids had no scope.
+        let old = (content.scope != 0).then(|| self.digest(id));
+        old.filter(|old| self.earlier(*old, now_ms) == Some(*old))
+            .unwrap_or_else(|| Digest::of_message(id, content, self.seed))
     }
 
     /// Prefetches the memory that is necessary to add an id. For a batch, this lets the CPU load
@@ -212,10 +249,19 @@ impl Window {
     /// Returns the sequence of the message with an id, if the id is in the window. All ids must
     /// have their answers.
     pub fn find(&self, digest: Digest, now_ms: u64) -> Option<u64> {
+        self.number_of(digest, now_ms).map(|number| self.history.answer(number).0)
+    }
+
+    /// Returns the digest of the message that [`Window::find`] finds.
+    pub fn earlier(&self, digest: Digest, now_ms: u64) -> Option<Digest> {
+        self.number_of(digest, now_ms).map(|number| self.history.digest(number))
+    }
+
+    fn number_of(&self, digest: Digest, now_ms: u64) -> Option<u64> {
         self.index.find(digest, self.history.span(), |number| {
-            let found = self.history.digest(number) == digest
+            let found = self.history.digest(number).has_id_of(digest)
                 && self.limits.has(&self.history, number, now_ms);
-            found.then(|| self.history.answer(number).0)
+            found.then_some(number)
         })
     }
 
@@ -229,7 +275,6 @@ impl Window {
                 // Before adding a chunk, free up to two old ones, so that more are freed than
                 // added.
                 self.forget_old(now_ms, &mut 2);
-                self.index.sweep(self.history.span());
                 room = CHUNK_ENTRIES;
             }
             let (these, rest) = digests.split_at(room.min(digests.len()));

@@ -126,7 +126,11 @@ impl Consumers {
 
     /// Returns true if a consumer holds no message.
     pub fn is_free(&self, origin: Origin) -> bool {
-        self.leases.0.borrow()[self.index(Consumer::of(origin))] == 0
+        !self.has_leases(Consumer::of(origin))
+    }
+
+    pub fn has_leases(&self, consumer: Consumer) -> bool {
+        self.leases.0.borrow()[self.index(consumer)] > 0
     }
 
     /// Returns true if no consumer holds a suspect.

@@ -59,7 +59,7 @@ fn the_tables_of_a_burst_are_freed_and_the_remaining_messages_keep_their_rules()
             wait(&mut shop);
         });
         assert!(counted.bytes_max > 20 << 20 && counted.bytes_current < 7 << 20, "{counted:?}");
-        assert_eq!(shop.put("-", &[id("b")], 1), Ok(0));
+        assert_eq!(shop.put("b", &[key("k"), id("b")], 1), Ok(0));
         assert_eq!(shop.put("e", &[key("k")], 1), Ok(1));
         assert_eq!(shop.state("a"), Some(State::Running));
         let mut rest = shop.take(9).1;

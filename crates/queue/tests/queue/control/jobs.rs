@@ -18,7 +18,7 @@ fn an_id_follows_its_job_through_delay_retry_dead_letter_and_replay() {
             assert_eq!(shop.state("a"), Some(state));
             shop.restart(from_checkpoint);
         }
-        assert!(state.is_finished() || shop.put("again", &[id("a")], 1) == Ok(0));
+        assert!(state.is_finished() || shop.put("x", &[id("a")], 1) == Ok(0));
     };
     assert_eq!(shop.put("x", &[id("a"), Attribute::DelayMs(100)], 3), Ok(1));
     check(&mut shop, Scheduled);

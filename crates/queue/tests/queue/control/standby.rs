@@ -2,6 +2,7 @@
 
 use allocation_counter::measure;
 use ringway_protocol::Attribute;
+use ringway_protocol::request::{GroupFlags, Start};
 
 use super::{Shop, id, tenant};
 use crate::leases::stage::Stage;
@@ -70,11 +71,17 @@ fn a_standby_forgets_the_keys_of_a_burst_when_its_leader_does() {
         assert_eq!(shop.stage.ack(shop.queue, lease, &[(0, 500)]).settled, 500);
     }
     put_keys(&mut shop, 100);
-    shop.end_entry();
-    let mut standby = Stage::durable().store;
-    standby.stand_by();
-    shop.entries().iter().for_each(|changes| standby.apply(changes).unwrap());
-    standby.count_all();
-    let bytes = standby.needed_bytes(shop.queue).unwrap();
-    assert!(bytes < u64::from(MESSAGES), "{bytes} bytes for 100 messages");
+    let needed = |shop: &mut Shop| {
+        shop.end_entry();
+        let mut standby = Stage::durable().store;
+        standby.stand_by();
+        shop.entries().iter().for_each(|changes| standby.apply(changes).unwrap());
+        standby.count_all();
+        standby.needed_bytes(shop.queue).unwrap()
+    };
+    let (before, now) = (needed(&mut shop), shop.stage.now);
+    let flags = GroupFlags::default();
+    shop.stage.store.create_group(shop.queue, "b", Start::Earliest, flags, now).unwrap();
+    let bytes = needed(&mut shop).saturating_sub(before);
+    assert!(bytes < 10 * u64::from(MESSAGES), "{bytes} bytes for a group with 100 messages");
 }

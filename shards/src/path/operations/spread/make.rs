@@ -43,6 +43,11 @@ const HAS_DEDUPLICATION: Rejection = Rejection::new(
     "what a queue remembers of earlier puts is not spread: alter its dedup_ms to 0, spread it, and \
      alter it back",
 );
+const REMEMBERS_IDS: Rejection = Rejection::new(
+    Code::InvalidOption,
+    "the queue remembers deduplication ids, which new parts would not know: spread it ten minutes \
+     after the last one, or make it forget them by altering its dedup_ms to 1 and back to 0",
+);
 const HOLDS_KEYS: Rejection = Rejection::new(
     Code::InvalidOption,
     "later messages with a key would pass those that the queue holds: pause its puts, spread it \
@@ -341,25 +346,31 @@ impl Make {
     }
 
     /// Refuses a change that sends keys to other parts while they keep their order, and messages
-    /// with keys are waiting or in flight.
+    /// with keys are waiting or in flight. Likewise if it sends remembered ids to other parts.
     async fn check_keys(&self, operation: &Operation) -> Result<(), Refusal> {
-        let is_asked = operation.with(|runner| {
+        let moves_ids = self.adds_parts() && self.alters.is_some();
+        let moves_keys = operation.with(|runner| {
             let before = runner.performer.spreads.get(self.home.0).map(|spread| spread.order);
             let moves_keys = self.options.spread_order == SpreadOrder::PerKey
                 && self.parts.len() > 1
                 && (self.adds_parts() || before == Some(SpreadOrder::Relaxed));
-            for part in self.parts[..self.known].iter().filter(|_| moves_keys) {
+            for part in self.parts[..self.known].iter().filter(|_| moves_keys || moves_ids) {
                 runner.ask((runner.shard_of(*part), 0), KEYED, |out| {
                     out.extend(part.0.to_le_bytes())
                 });
             }
             moves_keys
         });
-        let mut holds_keys = false;
-        if is_asked {
-            operation.accepted(|reply| holds_keys |= reply.frame.body == [1]).await?;
+        let mut refusal = None;
+        if moves_keys || moves_ids {
+            let judge = |facts: &[u8]| match facts {
+                [1, ..] if moves_keys => Some(HOLDS_KEYS),
+                [_, 1] if moves_ids => Some(REMEMBERS_IDS),
+                _ => None,
+            };
+            operation.accepted(|reply| refusal = refusal.or(judge(reply.frame.body))).await?;
         }
-        if holds_keys { Err(HOLDS_KEYS.into()) } else { Ok(()) }
+        refusal.map_or(Ok(()), |why| Err(why.into()))
     }
 
     fn ask_for_parts(

@@ -1,12 +1,11 @@
-//! Tests the index alone: sweeps, long chains, and the memory that they free.
+//! Tests the index alone: long chains, and the memory that they free.
 
 use super::*;
 use crate::containers::random::Random;
-use crate::state::dedup::window::Window;
 
 /// Returns the digest of a number. The fixed seed makes it the same in every run.
 fn digest_of(number: u64) -> Digest {
-    Window::new(1, 1, 1).digest(&number.to_le_bytes())
+    Digest::of(&number.to_le_bytes(), 1)
 }
 
 /// Returns the answer that the history would give: whether the number is the expected one.
@@ -18,41 +17,6 @@ fn insert(index: &mut Index, number: u64, span: Span, digest_of: impl Fn(u64) ->
     // Several numbers can have the same digest. All but the last are treated as outside of the
     // window.
     assert!(index.insert(&[digest_of(number)], span, digest_of, |_| true));
-}
-
-fn slots_in_use(index: &Index) -> usize {
-    let buckets = (0..index.buckets.len).map(|at| index.buckets.get(at));
-    let chained = (0..index.chained.len).map(|at| index.chained.get(at));
-    let slots = buckets.chain(chained).flat_map(|bucket| bucket.slots());
-    slots.filter(|slot| **slot != 0).count()
-}
-
-#[test]
-fn a_round_of_sweeps_empties_what_is_forgotten_and_nothing_else() {
-    let mut index = Index::default();
-    for number in 0..50_000 {
-        insert(&mut index, number, Span { next: number, len: number }, digest_of);
-    }
-    let span = Span { next: 50_000, len: 20_000 };
-    (0..SWEEPS).for_each(|_| index.sweep(span));
-    assert_eq!(slots_in_use(&index), 20_000 + freed_slots(&index));
-    for number in 0..50_000 {
-        let found = index.find(digest_of(number), span, exactly(number));
-        assert_eq!(found.is_some(), number >= 30_000, "{number}");
-    }
-    (0..SWEEPS).for_each(|_| index.sweep(Span { next: 100_000, len: 0 }));
-    assert_eq!(slots_in_use(&index), freed_slots(&index));
-}
-
-/// Returns how many slots in use are left in free chained buckets, which are not searched.
-fn freed_slots(index: &Index) -> usize {
-    let (mut link, mut slots) = (index.free, 0);
-    while link != 0 {
-        let freed = index.chained.get(link as usize - 1);
-        slots += freed.slots().iter().filter(|slot| **slot != 0).count();
-        link = freed.more();
-    }
-    slots
 }
 
 /// Ids that belong to few buckets cause long chains. No id may be lost when it moves between
@@ -80,12 +44,6 @@ fn chains_hold_what_buckets_cannot() {
         longest = longest.max(index.chained.len);
     }
     assert!(longest >= 10, "there were chains");
-    (0..SWEEPS).for_each(|_| index.sweep(Span { next: span.next, len: 0 }));
-    let (mut link, mut free) = (index.free, 0);
-    while link != 0 {
-        (link, free) = (index.chained.get(link as usize - 1).more(), free + 1);
-    }
-    assert_eq!(free, index.chained.len, "all chained buckets are free again");
 }
 
 #[test]
@@ -93,11 +51,11 @@ fn a_chain_goes_with_what_it_held() {
     let mut index = Index::default();
     let insert = |index: &mut Index, number: u64, len: u64| {
         // All ids go to one bucket, as if a client had constructed them for that.
-        index.place(0, tag_of(digest_of(number)) | number as u32, Span { next: number, len });
+        index.place(0, tag_of(digest_of(number)) | number, Span { next: number, len });
     };
     index.buckets.push(Bucket::EMPTY);
     (0..200).for_each(|number| insert(&mut index, number, number));
-    assert_eq!(index.chained.len, 13);
-    (200..240).for_each(|number| insert(&mut index, number, 10));
+    assert_eq!(index.chained.len, 28);
+    (200..240).for_each(|number| insert(&mut index, number, 5));
     assert_eq!(index.buckets.get(0).more(), 0);
 }

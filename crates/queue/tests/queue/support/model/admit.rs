@@ -56,6 +56,7 @@ impl Model {
         let queue = self.queue_mut(number);
         // A longer window does not bring back ids that were outside the shorter one.
         queue.ids.retain(|(id, sequence, _)| remembered.contains(&(id.clone(), *sequence)));
+        queue.ids.retain(|_| old.dedup_ms == 0 || options.dedup_ms > 0);
         queue.forget_inactive(now_ns);
         queue.options = options;
         queue.forget_excess(None, now_ns);

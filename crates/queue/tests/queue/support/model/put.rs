@@ -137,7 +137,7 @@ impl Model {
             };
             match status {
                 PutStatus::Duplicate => self.queue_mut(number).counts.add("duplicates", 1),
-                _ => ids.extend(spec.dedup.clone().map(|id| (id, sequence))),
+                _ => ids.extend(signed_id(spec).map(|id| (id, sequence))),
             }
             sequences.push(sequence);
             match runs.last_mut() {
@@ -148,10 +148,10 @@ impl Model {
             }
         }
         let repeats = self.repeat(number, specs.len() as u64, producer).is_ok_and(|r| r.is_some());
-        if remembers && !repeats {
+        if !repeats {
             // By priority, as the log has them.
             ids.sort_by_key(|(_, sequence)| *sequence);
-            self.remember(number, ids, producer, sequences);
+            self.remember(number, ids, producer.filter(|_| remembers), sequences);
         }
         Ok(runs)
     }
@@ -163,23 +163,22 @@ impl Model {
         specs: &[Spec],
         producer: Option<(u64, u64)>,
     ) -> Result<Vec<Plan>> {
-        let options = self.queue(number).options;
-        if options.dedup_ms == 0 {
-            return Ok(specs.iter().map(|_| Plan::New).collect());
-        }
+        let producer = producer.filter(|_| self.queue(number).options.dedup_ms > 0);
         if let Some(answer) = self.repeat(number, specs.len() as u64, producer)? {
             return Ok(answer.into_iter().map(Plan::Repeat).collect());
         }
         let remembered = self.remembered(number);
         let plan = |(at, spec): (usize, &Spec)| {
-            let id = spec.dedup.as_ref()?;
-            let known = remembered.iter().find(|(known, _)| known == id);
-            let repeat = || specs[..at].iter().position(|other| other.dedup.as_ref() == Some(id));
-            known
-                .map(|(_, sequence)| Plan::Repeat(*sequence))
-                .or_else(|| repeat().map(Plan::RepeatInBatch))
+            let (id, new) = (format!("{}\0", spec.dedup.as_ref()?), signed_id(spec)?);
+            let known =
+                remembered.iter().map(|(it, sequence)| (it.clone(), Plan::Repeat(*sequence)));
+            let earlier = specs[..at].iter().enumerate();
+            let earlier =
+                earlier.filter_map(|(at, it)| Some((signed_id(it)?, Plan::RepeatInBatch(at))));
+            let (old, plan) = known.chain(earlier).find(|(old, _)| old.starts_with(&id))?;
+            Some(if old == new { Ok(plan) } else { Err("Conflict") })
         };
-        Ok(specs.iter().enumerate().map(|spec| plan(spec).unwrap_or(Plan::New)).collect())
+        specs.iter().enumerate().map(|spec| plan(spec).unwrap_or(Ok(Plan::New))).collect()
     }
 
     /// The sequences of a batch that its producer has put before.
@@ -216,7 +215,10 @@ impl Model {
     pub(super) fn remembered(&self, number: usize) -> Vec<(String, u64)> {
         let queue = self.queue(number);
         let (ms, most) = (queue.options.dedup_ms, queue.options.dedup_max);
-        let most = if most == 0 { IDS_MAX } else { most } as usize;
+        let (ms, most) = (
+            if ms == 0 { 600_000 } else { ms },
+            if most == 0 { usize::MAX } else { most as usize },
+        );
         let newest = queue.ids.len().saturating_sub(most);
         let young = |at: u64| at.saturating_add(ms * 1_000_000) > self.clock.ns;
         let ids = queue.ids.iter().skip(newest).filter(|(_, _, at)| young(*at));
@@ -388,4 +390,9 @@ impl Queue {
             self.producers.get_mut(&from).expect("it was just found").forget(1);
         }
     }
+}
+
+/// The deduplication id of a message, followed by its content.
+fn signed_id(Spec { dedup, payload, key, headers, .. }: &Spec) -> Option<String> {
+    dedup.as_ref().map(|id| format!("{id}\0{payload:?}{key:?}{headers:?}"))
 }

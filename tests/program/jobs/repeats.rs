@@ -1,0 +1,177 @@
+//! A put is dropped only if it repeats an earlier one, and nothing implicit replaces a choice.
+
+use std::path::Path;
+
+use ringway_client::{Batch, Options, QueueOptions};
+
+use super::*;
+
+const CONFLICT: Result<bool, Option<Code>> = Err(Some(Code::Conflict));
+
+/// Returns whether a message was a duplicate, or the code of its refusal.
+fn outcome(client: &Client, queue: &str, message: NewMessage<'_>) -> Result<bool, Option<Code>> {
+    let mut batch = Batch::default();
+    batch.add(&message).expect("it fits");
+    let placed = client.put_batch(client.open(queue).expect("it exists"), &batch);
+    placed.map(|it| it.duplicate).map_err(|error| error.code())
+}
+
+fn stored_at(path: &Path) -> Server {
+    Server::start(&["--shards", "2", "--data", path.to_str().expect("a plain path")])
+}
+
+#[test]
+fn a_known_id_with_other_content_is_refused_also_after_a_restart() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let long = |last| [vec![7; 200_000], vec![last]].concat();
+    for round in 0..3 {
+        let server = stored_at(folder.path());
+        let client = server.client();
+        for (queue, flag) in [("jobs", "--id"), ("once", "--dedup-id")] {
+            client.declare(queue, None).expect("declared");
+            let put = |message: NewMessage<'_>| match flag {
+                "--id" => outcome(&client, queue, message.id("7")),
+                _ => outcome(&client, queue, message.deduplication_id("7")),
+            };
+            let tea = || NewMessage::new("tea").header("size", "1");
+            assert_eq!(put(tea()), Ok(round > 0), "{queue}");
+            assert_eq!(put(tea().delay(HOUR).header("tracestate", "a=b")), Ok(true));
+            assert_eq!(put(tea().header("milk", "yes")), CONFLICT);
+            assert_eq!(put(NewMessage::new("tee").header("size", "1")), CONFLICT);
+            assert_eq!(put(NewMessage::new("tee").keep_earlier()), Ok(true));
+            let words = ["put", queue, "--raw", flag, "long"];
+            let codes = [1, 1, 2].map(|last| server.queue_with_input(&words, &long(last)).code);
+            assert_eq!(codes, [0, 0, 1].map(Some));
+            assert_eq!(messages(&client, queue), 2);
+        }
+        drop(server);
+        if round == 1 {
+            crate::data::write_checkpoints(folder.path());
+        }
+    }
+}
+
+#[test]
+fn a_worker_cannot_lose_the_job_that_it_puts_again() {
+    let server = serve();
+    let (worker, producer) = (server.client(), server.client());
+    worker.declare("jobs", None).expect("declared");
+    let job = || NewMessage::new("tea").id("7");
+    assert_eq!(outcome(&producer, "jobs", job().keep_earlier()), Ok(false));
+    let taken = take(&worker.queue("jobs"));
+    let headers = Vec::from_iter(taken.messages().flat_map(|it| it.record.headers()));
+    assert_eq!(headers, [("ringway-id", &b"7"[..])], "the option is not passed on");
+    assert_eq!(outcome(&worker, "jobs", job().delay(HOUR)), CONFLICT);
+    assert_eq!(outcome(&worker, "jobs", job().keep_earlier()), Ok(true));
+    assert_eq!(outcome(&producer, "jobs", job()), Ok(true));
+}
+
+#[test]
+fn ids_and_producers_count_for_each_user_and_tenant() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("users.toml");
+    let file = ["--users", file.to_str().expect("a path")];
+    let tokens = ["a", "b"].map(|user| {
+        let words = ["token", "create", user, "--put", "q", "--take", "q", "--administer", "q"];
+        run(&[&words[..], &file].concat()).well().trim().to_owned()
+    });
+    let server = Server::start(&[&["--shards", "2"][..], &file].concat());
+    let clients =
+        tokens.clone().map(|token| server.client_with(&Options { token, ..Options::default() }));
+    let options = QueueOptions { dedup_ms: 600_000, ..QueueOptions::default() };
+    clients[0].declare("q", Some(options)).expect("declared");
+    for is_repeat in [false, true] {
+        for (client, token) in clients.iter().zip(&tokens) {
+            for tenant in ["x", "y"] {
+                let message = NewMessage::new("tea").deduplication_id("7").tenant(tenant);
+                assert_eq!(outcome(client, "q", message), Ok(is_repeat));
+                let mut put = crate::command::ringway();
+                put.args(["queue", "put", "q", "tea", "--producer=17", "--tenant", tenant]);
+                put.env("RINGWAY_ADDRESS", &server.address).env("RINGWAY_TOKEN", token);
+                Finished::new(put.output().expect("it runs")).well();
+            }
+        }
+        assert_eq!(messages(&clients[0], "q"), 8);
+    }
+}
+
+#[test]
+fn only_a_group_that_has_had_a_consumer_keeps_an_id_in_use() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut server = stored_at(folder.path());
+    command(&server, "queue declare jobs").well();
+    command(&server, "queue group create jobs workers").well();
+    for round in 0..4 {
+        let jobs = server.client().queue("jobs");
+        // The group `default` has had a consumer from the third round on.
+        assert_eq!((put(&jobs, "report"), put(&jobs, "report")), (round >= 2, true), "{round}");
+        if round < 2 {
+            assert_eq!(
+                command(&server, "queue take jobs --group workers --ack").well(),
+                "report\n"
+            );
+        }
+        if round == 1 {
+            assert_eq!(command(&server, "queue take jobs --ack").well(), "report\n");
+        }
+        drop(server);
+        if round == 2 {
+            crate::data::write_checkpoints(folder.path());
+        }
+        server = stored_at(folder.path());
+    }
+}
+
+#[test]
+fn a_dropped_job_runs_its_handler_which_is_not_dropped() {
+    let server = serve();
+    command(&server, "queue declare jobs --messages-max 2 --when-full drop-oldest").well();
+    let client = server.client();
+    for number in 0..6 {
+        let job = NewMessage::new(number.to_string()).on_failure("alarm");
+        assert_eq!(outcome(&client, "jobs", job), Ok(false));
+    }
+    let taken = command(&server, "queue take jobs --count 9 --ack").well();
+    let taken = Vec::from_iter(taken.lines());
+    assert_eq!(taken[4..], ["4", "5"]);
+    for (number, call) in taken[..4].iter().enumerate() {
+        let failed = &serde_json::from_str::<Value>(call).expect("a call")["args"][0];
+        assert_eq!(failed["payload"], number.to_string());
+        assert_eq!(failed["error"], "it was dropped, because its queue was full");
+    }
+}
+
+#[test]
+fn only_a_changed_declaration_replaces_an_alteration() {
+    let server = serve();
+    for (line, rate) in [
+        ("declare api --rate 100/s", "100/s"),
+        ("alter api --rate 3/s", "3/s"),
+        ("alter api --rate 5/s", "5/s"),
+        ("declare api --rate 100/s", "5/s"),
+        ("declare api --rate 200/s", "200/s"),
+        ("declare api --rate 100/s", "100/s"),
+    ] {
+        command(&server, &format!("queue {line}")).well();
+        assert_eq!(document(&server, "queue describe api", 0)["controls"]["rate"], rate, "{line}");
+    }
+}
+
+#[test]
+fn a_chosen_limit_of_deliveries_is_a_ceiling() {
+    let server = serve();
+    let client = server.client();
+    for (name, flags, attempts) in
+        [("a", "", 20), ("b", " --deliveries-max 3", 3), ("c", " --deliveries-max 16", 16)]
+    {
+        command(&server, &format!("queue declare {name}{flags}")).well();
+        outcome(&client, name, NewMessage::new("job").attempts_max(20)).expect("put");
+        let mut count = 0;
+        while messages(&client, name) > 0 {
+            let taken = take(&client.queue(name));
+            client.nack(&taken, &[taken.all()]).expect("returned");
+            count += 1;
+        }
+        assert_eq!(count, attempts, "{flags}");
+    }
+}
