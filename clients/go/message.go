@@ -132,7 +132,8 @@ func Task(task string) PutOption { return label(headerTask, task) }
 // Session sends the jobs of a session to the same pool, one after the other.
 func Session(session string) PutOption { return label(headerSession, session) }
 
-// AttemptsMax limits how often this job runs, whatever the limits of its pool and queue are.
+// AttemptsMax limits how often this job runs, in place of the limit of its pool. A limit that was
+// set for its queue is a ceiling.
 func AttemptsMax(attempts int) PutOption {
 	if attempts == 0 {
 		return label(headerAttempts, "")

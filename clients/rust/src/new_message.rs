@@ -173,7 +173,8 @@ impl<'a> NewMessage<'a> {
         self.only_header(TASK, task.into())
     }
 
-    /// Limits how often the job runs, whatever the limits of its pool and queue are.
+    /// Limits how often the job runs, in place of the limit of its pool. A limit that was set for
+    /// its queue is a ceiling.
     pub fn attempts_max(self, attempts: u32) -> Self {
         self.only_header(ATTEMPTS, attempts.to_string())
     }

@@ -64,13 +64,20 @@ impl Draw<'_> {
             Attribute::At => Sent::AtMs(self.wall_ms + short_ms - 2),
             Attribute::TimeToLive => Sent::TimeToLiveMs(self.chance.pick(&[short_ms, DAY_MS])),
             Attribute::Priority => Sent::Priority(self.chance.pick(&[0, 1, 7])),
-            Attribute::Deduplication => Sent::DeduplicationId(label),
+            Attribute::Deduplication | Attribute::Id => {
+                // Payloads seldom repeat, so half of the ids let their puts be duplicates anyway.
+                let keeps = label.last().is_some_and(|it| it % 2 == 0);
+                all.extend(keeps.then(|| header(record::KEEP_EARLIER, b"1")));
+                match attribute {
+                    Attribute::Id => header(ID, label),
+                    _ => Sent::DeduplicationId(label),
+                }
+            }
             Attribute::Blob => {
                 let (_, id, length) = self.blob();
                 Sent::Blob { id, length }
             }
             Attribute::Header => header("colour", label),
-            Attribute::Id => header(ID, label),
             Attribute::Tenant => header(TENANT, label),
             Attribute::Task => header(TASK, self.chance.pick(&[b"t0", b"t1"])),
             Attribute::Session => header(SESSION, label),
