@@ -18,7 +18,8 @@ const DECLARED_BYTES: u64 = 17 + 14 + OPTIONS_BYTES as u64;
 const PAUSED_BYTES: u64 = 7;
 const GROUP_BYTES: u64 = 17;
 const JOINED_BYTES: u64 = 19 + 7;
-/// Likewise of `Consumed`, `GroupNumbered`, `Continued`, `Done`, `Ready`, `Paced`, and `Bound` or `Spread`.
+/// Likewise of `Consumed`, `GroupNumbered`, `Continued`, `Done`, `Ready`, `Paced`, and `Bound` or
+/// `Spread`.
 const CONSUMED_BYTES: u64 = 7;
 const NUMBERED_BYTES: u64 = 21;
 const CONTINUED_BYTES: u64 = 13;

@@ -2,7 +2,7 @@
 //! recognized by their deduplication ids ([`Window`]) or by the numbers that a producer gives to
 //! its batches ([`Producers`]).
 //!
-//! Both remember messages for a limited time, and up to a number if that is limited. That is exact: a
+//! Both remember messages for a limited time, and may have a limited number. These are exact: a
 //! message outside of them is not found, even if its entry is still in memory. Memory is freed in
 //! small steps, with each insertion and by a timer, so that a queue also forgets earlier puts if no
 //! more arrive.

@@ -6,8 +6,9 @@ use ringway_jobs::queues::SENT;
 use ringway_protocol::record::{self, CHECKSUM, KEEP_EARLIER};
 use ringway_protocol::request::Producer;
 use ringway_protocol::{Attribute, Code, Record, Records, Rejection, Tags};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::checksum::crc32c;
 use crate::clock::Now;
 use crate::log::blobs::Blobs;
 use crate::log::changes::Stretch;
@@ -52,7 +53,7 @@ impl Numbered {
         let add =
             |hash: u64, it: Content| xxh3_64_with_seed(&it.outer.to_le_bytes(), hash ^ it.scope);
         let hash = match records.tags() {
-            Tags::NONE => xxh3_64(records.as_bytes()),
+            Tags::NONE => crc32c(records.as_bytes()).into(),
             _ => records.iter().map(|it| Content::of(&it)).fold(0, add),
         };
         let hash = (hash as u32 >> OUTCOME_BITS).max(1);
