@@ -24,7 +24,7 @@ impl Performer {
         owner(&self.gate, user, self.stores.get(queue).name(queue).ok()?)
     }
 
-    /// Checks the put of a user. Returns other records for it if its messages need their owner or sender.
+    /// Checks the put of a user. Returns other records if its messages need an owner or a sender.
     #[inline(always)]
     pub(super) fn check_put(
         &self,
