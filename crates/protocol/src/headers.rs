@@ -55,7 +55,7 @@ pub const HANDLER: &str = "ringway-handler";
 /// A header would stay with the message, and so refuse a consumer that puts a copy of it.
 pub const AFTER: &[u8] = b"ringway-after-";
 
-/// The header with a job's own limit of attempts, which replaces those of its pool and queue.
+/// The header with a job's own limit of attempts, up to the one chosen for its queue.
 pub const ATTEMPTS: &str = "ringway-attempts";
 
 /// The header with the milliseconds that one attempt of a job may take. Its pool enforces that.

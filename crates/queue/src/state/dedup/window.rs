@@ -2,7 +2,7 @@
 //!
 //! An id is represented by a digest: a seeded hash of 96 bits of the id and its scope, and 32 bits
 //! for the [content](crate::log::content) of its message. It takes 16 bytes, up to 16 more if it
-//! arrives alone, and about 18 in the index. The chance that two of a million ids have the same
+//! arrives alone, and a slot in the index. The chance that two of a million ids have the same
 //! hash is about 10^-17. The hash is not cryptographic: a client that may put to a queue could
 //! construct an id with the same hash as another one.
 //!
