@@ -363,7 +363,7 @@ class Play:
                 self.close()  # a pool would create the queue again
                 queue.delete()
             case "redrive":
-                return "revived" if queue.redrive().moved else None
+                return "revived" if queue.redrive(allow_partial=True).moved else None
             case "retry":
                 self._job.retry()
                 return "revived"

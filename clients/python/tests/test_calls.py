@@ -182,7 +182,7 @@ def test_a_deleted_reply_queue_is_declared_again(client: ringway.Client, name: s
 
 
 @pytest.mark.parametrize("dedup", [0, 600])
-def test_a_put_without_a_reply_is_repeated(
+def test_a_put_without_a_reply_is_repeated_and_stored_once(
     client: ringway.Client, proxy: Proxy, name: str, dedup: int
 ) -> None:
     jobs = client.declare(name, dedup=dedup)
@@ -196,10 +196,62 @@ def test_a_put_without_a_reply_is_repeated(
         proxy.drop_replies_after = None
         proxy.break_connections(drop_replies=False)
         # A call that has its result no longer repeats its put.
-        until(lambda: jobs.stat()["duplicates" if dedup else "ready"] == 1)
+        until(lambda: jobs.stat()["duplicates"] == 1)
         job.reply("result")
         assert call.result() == b"result"
-        assert queue.stat()["ready"] == (dedup == 0)
+        assert queue.stat()["messages"] == 0
+
+
+def test_a_call_fails_if_its_queue_would_not_know_a_repeat(
+    client: ringway.Client, proxy: Proxy, name: str
+) -> None:
+    jobs = client.declare(name, dedup=0.001)
+    with ringway.connect(proxy.address) as caller:
+        queue = caller.open(name)
+        queue.call("opens the reply queue")
+        job_of(jobs).ack()
+        proxy.drop_replies_after = b"loses its reply"
+        call = queue.call("loses its reply")
+        job_of(jobs)
+        proxy.drop_replies_after = None
+        proxy.break_connections(drop_replies=False)
+        with pytest.raises(ringway.ConnectionLost) as lost:
+            call.result()
+        assert (lost.value.fate, jobs.stat()["puts"]) == (ringway.Fate.UNKNOWN, 2)
+
+
+@pytest.mark.parametrize("spread", [0, 2])
+@pytest.mark.parametrize("ids", [["a"], ["a", "b"], ["a", None], ["ringway-after-0-a"]])
+def test_a_put_is_repeated_if_any_queue_remembers_its_ids(
+    client: ringway.Client, proxy: Proxy, name: str, ids: list[str | None], spread: int
+) -> None:
+    jobs = client.declare(name, spread=spread)
+    with ringway.connect(proxy.address) as producer, ThreadPoolExecutor() as threads:
+        queue = producer.open(name)
+        proxy.drop_replies_after = b"loses its reply"
+        put = threads.submit(
+            lambda: (
+                queue.put_many(NewMessage("loses its reply", dedup_id=id) for id in ids)
+                if len(ids) > 1
+                else queue.put("loses its reply", dedup_id=ids[0])
+            )
+        )
+        until(lambda: jobs.stat()["ready"] == len(ids))
+        proxy.drop_replies_after = None
+        proxy.break_connections(drop_replies=False)
+        if ids[-1] in ("a", "b"):
+            assert put.result().duplicate
+        else:
+            assert isinstance(put.exception(), ringway.ConnectionLost)
+        assert jobs.stat()["ready"] == len(ids)
+
+
+def test_the_job_of_a_call_can_be_redriven(client: ringway.Client, name: str) -> None:
+    jobs = client.declare(name)
+    jobs.call("x", timeout=600)
+    job_of(jobs).reject()
+    until(lambda: jobs.redrive().moved)
+    assert job_of(jobs).payload == b"x"
 
 
 def test_calls_and_waits_survive_a_restart(tmp_path: Path) -> None:
@@ -328,6 +380,6 @@ def test_a_held_job_ends_with_its_call(address: str, name: str) -> None:
 def test_a_repeated_put_has_the_time_that_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(question, "STALE_SECONDS", 0)
     deadline = Deadline(600, 0)
-    put = question.Question(b"1", 1, NewMessage(), deadline, Parts(False), may_be_held=False).put
+    put = question.Question(b"1", 1, NewMessage(), deadline, Parts(False), ringway.Options()).put
     monkeypatch.setattr(Deadline, "left", lambda _: 7)
     assert Link().send(Ticket(put, Callback()), 0).endswith(NewMessage(ttl=7.001).record())

@@ -116,8 +116,9 @@ def test_a_move_leaves_the_starts_that_would_be_dropped(
             source.put(payload, key=key)
         source.put("f", id="known")
         source.put("g", key="other", id="own")
-        moved = source.move(starts)
-        assert (moved.moved, moved.refused) == (3, 4)
+        with pytest.raises(ringway.MoveIncomplete) as incomplete:
+            source.move(starts)
+        assert incomplete.value.moved[:2] == (3, 4)
         assert [it.payload for it in source.take(10)] == [b"b", b"e", b"f"], "c waits behind b"
         starts.resume()
         until(lambda: starts.stat()["messages"] == 0)
@@ -148,6 +149,6 @@ def test_a_dead_letter_stays_if_a_workflow_would_drop_it(
             source.put(payload, **dict[str, Any]({field: id}))
             source.take()[0].reject()
         letters = client.open(f"{name}.dead")
-        assert letters.move(starts).refused == 1
+        assert letters.move(starts, allow_partial=True).refused == 1
         until(lambda: (letters.stat()["messages"], starts.stat()["messages"]) == (1, 0))
         assert [flow.run(id).state().payload for id in ["one", "other"]] == [b"a", b"c"]

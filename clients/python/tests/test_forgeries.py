@@ -68,9 +68,9 @@ def forge(chance: Random, client: ringway.Client, http: HTTPConnection, secret: 
 
 def pass_on(chance: Random, boss: ringway.Client) -> int:
     """Treats messages as a trusted worker and an operator do. Returns how many there were."""
-    boss.open("mail.dead").redrive()
+    boss.open("mail.dead").redrive(allow_partial=True)
     if chance.random() < 0.2:
-        boss.open("mail").move(boss.open("order.flow"))
+        boss.open("mail").move(boss.open("order.flow"), allow_partial=True)
     messages = boss.open("mail").take(100)
     for message in messages:
         assert message.headers.get("ringway-owner", b"bob") == b"bob"

@@ -146,9 +146,9 @@ def test_a_letter_without_room_outlasts_a_crash(tmp_path: Path) -> None:
         assert payloads(queue) == [b"new", b"behind"]
         assert take_and_ack(letters) == b"earlier"
         until(lambda: queue.stat()["messages"] == 0, PATIENCE)
-        assert queue.redrive().refused == 1
+        assert queue.redrive(allow_partial=True).refused == 1
     with serving(tmp_path, *flags) as address, ringway.connect(address) as client:
-        assert client.open("jobs").redrive().refused == 1
+        assert client.open("jobs").redrive(allow_partial=True).refused == 1
         client.open("jobs").job("job").delete()
         assert client.open("jobs.dead").stat()["messages"] == 0
 
@@ -230,8 +230,9 @@ def test_a_cancellation_outlasts_the_outcome(client: ringway.Client, name: str) 
     queue.put(id="job")
     kill(audit)
     assert queue.job("job").cancel() == "cancelled"
-    redriven = queue.redrive()
-    assert (redriven.moved, redriven.refused) == (0, 1)
+    with pytest.raises(ringway.MoveIncomplete, match="1 had to stay") as incomplete:
+        queue.redrive()
+    assert (incomplete.value.moved[:2], incomplete.value.fate) == ((0, 1), ringway.Fate.REFUSED)
 
 
 def test_a_redrive_says_why_it_leaves_replaced_letters(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import shutil
 import subprocess
 import threading
@@ -331,21 +332,133 @@ def test_the_default_group_stays_deleted(server: Server) -> None:
 
 
 def test_the_last_change_of_a_client_counts_whichever_object_has_made_it(
-    server: Server, caplog: pytest.LogCaptureFixture
+    server: Server,
 ) -> None:
     with ringway.connect(server.address) as client:
         jobs, again = client.declare("jobs", ttl=60, lease=9), client.declare("jobs")
-        jobs.pause("takes")
         client.open("jobs").alter(ttl=0)
         server.restart()
         options = again.describe().options
-        assert (options.ttl, options.lease, again.describe().paused) == (0, 9, "takes")
-        assert "jobs is paused again" in caplog.text
-        server.ask("queue", "resume", "jobs")
-        assert jobs.describe().paused == "nothing"
-        client.open("jobs").resume()
+        assert (options.ttl, options.lease, jobs.describe().options) == (0, 9, options)
+
+
+NEVER = "0 3 29 2 *"
+
+
+def test_a_pause_is_no_declaration(server: Server) -> None:
+    with ringway.connect(server.address) as client:
+        jobs = client.declare("jobs")
+        jobs.pause()
+        jobs.group("later").pause()
+        jobs.group("declared", paused=True)
+        jobs.group("resumed", paused=True, single_active=True)
+        jobs.open_group("resumed").resume()
         server.restart()
         assert jobs.describe().paused == "nothing"
+        assert [it.name for it in jobs.groups() if it.paused] == ["declared"]
+        assert [it.name for it in jobs.groups() if it.single_active] == ["resumed"]
+
+
+@pytest.mark.parametrize("first_call", ["put", "open", "declare", "start", "unknown queue"])
+def test_all_declarations_return_with_the_first_call(server: Server, first_call: str) -> None:
+    """The program keeps no object of most of its queues."""
+    with ringway.connect(server.address) as client:
+        used = client.declare("used")
+        client.declare("jobs", rate="5/s", lease=9, ttl=60).set_schedule("nightly", cron=NEVER)
+        client.open("jobs").alter(rate="7/s")
+        client.open("jobs").group("audit")
+        client.open("jobs").bind("orders")
+        client.flow("order").define("approve = { signal = true }")
+        client.flow("order").set_schedule("yearly", cron=NEVER)
+        client.flow("order").define("pay = { signal = true }")
+        server.ask("queue", "alter", "jobs", "--concurrency=3")
+        gc.collect()
+        server.restart()
+        calls: dict[str, Callable[[], object]] = {
+            "put": lambda: used.put("job"),
+            "open": lambda: client.open("jobs"),
+            "declare": lambda: client.declare("jobs", lease=9),
+            "start": lambda: client.flow("order").start(),
+            "unknown queue": lambda: client.declare("new"),
+        }
+        calls[first_call]()
+        with ringway.connect(server.address) as other:
+            options = other.open("jobs").options()
+            assert [options[it] for it in ("rate", "lease", "ttl")] == ["7/s", 9, 60]
+            assert not options["concurrency"], "that was no declaration of this client"
+            assert {it.name for it in other.open("jobs").groups()} == {"default", "audit"}
+            assert other.publish("orders", "news").stored == 1
+            assert {it.name for it in other.schedules()} == {"nightly", "yearly"}
+            other.flow("order").start().signal("pay")
+
+
+def test_what_the_client_has_removed_or_stopped_does_not_return(server: Server) -> None:
+    with ringway.connect(server.address) as client:
+        jobs = client.declare("jobs")
+        for name in ("removed", "paused", "resumed"):
+            jobs.set_schedule(name, cron=NEVER)
+            jobs.pause_schedule(name)
+        client.open("jobs").remove_schedule("removed")
+        jobs.resume_schedule("resumed")
+        audit = jobs.group("audit")
+        jobs.open_group("audit").delete()
+        client.flow("order").define("approve = { signal = true }")
+        client.open("order.flow").delete()
+        server.restart()
+        assert [(it.name, it.paused) for it in jobs.schedules()] == [
+            ("paused", True),
+            ("resumed", False),
+        ]
+        expect(ringway.NoSuchGroup, audit.take)
+        assert [it.name for it in client.queues()] == ["jobs"]
+
+
+@pytest.mark.parametrize("seen_by", ["open", "subscription", "successor"])
+def test_other_queues_do_not_bring_back_one_whose_deletion_was_seen(
+    server: Server, seen_by: str
+) -> None:
+    with ringway.connect(server.address) as client:
+        used, deleted = client.declare("used"), client.declare("deleted")
+        deleted.set_schedule("nightly", cron=NEVER)
+        pushed = deleted.subscribe()
+        server.ask("queue", "rm", "deleted", "--yes")
+        if seen_by == "successor":
+            server.ask("queue", "declare", "deleted")
+            client.open("deleted")
+        elif seen_by == "open":
+            expect(ringway.NoSuchQueue, client.open, "deleted")
+        else:
+            expect(ringway.NoSuchQueue, pushed.next, 60)
+        server.restart()
+        used.put("job")
+        assert [it.name for it in client.queues()] == ["used"]
+
+
+def test_a_queue_that_was_restored_and_then_deleted_stays_deleted(server: Server) -> None:
+    with ringway.connect(server.address) as client:
+        used, deleted = client.declare("used"), client.declare("deleted")
+        server.restart()
+        used.put("job")
+        server.ask("queue", "rm", "deleted", "--yes")
+        expect(ringway.NoSuchQueue, deleted.put, "job")
+
+
+def test_a_restored_rate_does_not_undo_a_later_alteration(server: Server) -> None:
+    with ringway.connect(server.address) as client:
+        jobs = client.declare("jobs", rate="5/s")
+        server.restart()
+        jobs.stat()
+        server.ask("queue", "alter", "jobs", "--rate=1/s")
+        assert client.declare("jobs", rate="5/s").controls().rate == "1/s"
+
+
+def test_controls_return_if_another_program_is_first(server: Server) -> None:
+    with ringway.connect(server.address) as client:
+        jobs = client.declare("jobs", rate="5/s", track=60, lease=9)
+        server.restart()
+        server.ask("queue", "declare", "jobs", "--lease=7s")
+        options = jobs.options()
+        assert [options[it] for it in ("rate", "track", "lease")] == ["5/s", 60, 7]
 
 
 @pytest.mark.parametrize("first_call", ["publish", "put"])

@@ -58,7 +58,10 @@ def test_every_attempt_after_the_lease_fails(client: ringway.Client, name: str, 
         with pytest.raises(LeaseLost):
             WAYS[way](message, results)
         assert message.lost and not message.settled
-    assert jobs.ack([message]).late == 1
+    for settle in (jobs.ack, jobs.nack, jobs.reject):
+        with pytest.raises(LeaseLost) as late:
+            settle([message])
+        assert late.value.settled == ringway.Settled(0, 1, 0)
     assert jobs.stat()["ready"] == 1
 
 
@@ -67,12 +70,47 @@ def test_a_batch_notes_which_messages_were_late(client: ringway.Client, name: st
     messages = jobs.take(3)
     lease = messages[0].lease
     client.carrier.call(requests.nack(lease.queue, lease.id, [1]))
-    assert jobs.ack(messages) == ringway.Settled(2, 1, 0)
+    with pytest.raises(LeaseLost, match="2 messages were acknowledged, and 1 were not") as late:
+        jobs.ack(messages)
+    assert (late.value.settled, late.value.fate) == (ringway.Settled(2, 1, 0), Fate.REFUSED)
     assert [message.lost for message in messages] == [False, True, False]
     messages[0].ack()
     with pytest.raises(LeaseLost) as late:
         messages[1].ack()
     assert late.value.fate is Fate.REFUSED
+
+
+@pytest.mark.parametrize("way", ["ack", "nack", "reject"])
+def test_a_late_lease_does_not_keep_a_batch_from_its_other_leases(
+    client: ringway.Client, name: str, way: str
+) -> None:
+    jobs, _ = ask(client, name, 3)
+    timely = jobs.take(2, lease=600)
+    expired = jobs.take(lease=0.05)
+    until(lambda: jobs.stat()["ready"] == 1)
+    with pytest.raises(LeaseLost) as late:
+        getattr(jobs, way)(expired + timely)
+    assert late.value.settled == ringway.Settled(2, 1, 0)
+    assert jobs.stat()["leased"] == 0
+    assert getattr(jobs, way)(timely) == ringway.Settled(0, 2, 0), "a repeat succeeds"
+
+
+def test_a_batch_judges_settled_messages_as_single_calls_do(
+    client: ringway.Client, name: str
+) -> None:
+    jobs, _ = ask(client, name, 4)
+    jobs.ack(jobs.take(acknowledged=True))
+    done, returned, held = jobs.take(3, lease=600)
+    done.ack()
+    returned.nack(600)
+    jobs.nack([done, returned])
+    with pytest.raises(LeaseLost, match="returned to the queue before"):
+        jobs.ack([done, returned])
+    jobs.delete()
+    jobs.ack([done])
+    with pytest.raises(LeaseLost) as late:
+        jobs.ack([held])
+    assert isinstance(late.value, ringway.NoSuchQueue)
 
 
 @pytest.mark.parametrize("way", ["nack", "reject", "release", "fail"])
@@ -119,15 +157,16 @@ def test_concurrent_attempts_agree(one_port: str, name: str) -> None:
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("way", ["ack", "reply"])
+@pytest.mark.parametrize("way", ["ack", "reply", "batch"])
 def test_a_repeat_within_the_lease_succeeds(
     client: ringway.Client, proxy: Proxy, name: str, way: str
 ) -> None:
     jobs, results = ask(client, name)
     with ringway.connect(proxy.address) as worker, ThreadPoolExecutor() as threads:
-        [message] = worker.open(name).take(lease=600)
+        [message] = (queue := worker.open(name)).take(lease=600)
         proxy.drop_replies = True
-        attempt = threads.submit(WAYS[way], message, results)
+        settle = WAYS.get(way, lambda message, _: queue.ack([message]))
+        attempt = threads.submit(settle, message, results)
         until(lambda: jobs.stat()["messages"] == 0)
         proxy.break_connections(drop_replies=False)
         attempt.result()
@@ -145,11 +184,11 @@ def test_a_repeat_after_the_lease_fails(
         [message] = queue.take(lease=0.05)
         until(lambda: jobs.stat()["ready"] == 1)
         proxy.drop_replies = True
-        batch = threads.submit(queue.ack, [message]) if is_batch else None
-        single = None if is_batch else threads.submit(message.ack)
+        attempt = threads.submit(lambda: queue.ack([message]) if is_batch else message.ack())
         until(lambda: proxy.dropped)
         proxy.break_connections(drop_replies=False)
-        assert batch.result().late if batch else single and single.exception()
+        error = attempt.exception()
+        assert isinstance(error, LeaseLost) and error.fate is Fate.UNKNOWN
         with pytest.raises(LeaseLost) as late:
             message.ack()
         assert late.value.fate is Fate.UNKNOWN

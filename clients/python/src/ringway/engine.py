@@ -97,6 +97,9 @@ class Engine:
         self.mailbox = Mailbox(self, loop)
         self.fetched: weakref.WeakSet[Lease] = weakref.WeakSet()
         """The leases of loops, which may have messages that the program has not received."""
+        self.held: weakref.WeakValueDictionary[tuple[int, str], Any] = weakref.WeakValueDictionary()
+        """The delivered messages that have ids of their own, by their queue and id. Any thread may
+        use this."""
 
     @property
     def loop(self) -> Loop:

@@ -9,6 +9,7 @@ RingwayError
 ├── JobFailed          a job has failed too often, or was cancelled: JobCancelled
 ├── LeaseLost          a message was settled after its lease had ended
 ├── Unsettled          a loop of consume() went on without settling its message
+├── MoveIncomplete     a move or a redrive has left messages behind
 ├── PublishIncomplete  a publish has not reached all bound queues, or there is none
 └── Refused            the server refused the request: NoSuchQueue, QueueFull, Conflict, ...
 """
@@ -24,7 +25,7 @@ from typing import TYPE_CHECKING
 from ringway.core.codes import RETRY_AFTER, Code
 
 if TYPE_CHECKING:
-    from ringway.core.replies import Published
+    from ringway.core.replies import Moved, Published, Settled
 
 _CONTROLS = "[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]"
 
@@ -122,10 +123,21 @@ class LeaseLost(RingwayError):
     """
 
     fate = Fate.REFUSED
+    settled: Settled | None = None
+    """After a batch: its counts. The messages that were not late are settled."""
 
 
 class Unsettled(RingwayError):
     """A loop of ``consume()`` has asked for the next message before the last one was settled."""
+
+
+class MoveIncomplete(RingwayError):
+    """Some messages of a move or a redrive have stayed where they were. ``moved`` has the counts.
+
+    If ``fate`` is unknown, other messages have moved.
+    """
+
+    moved: Moved
 
 
 class PublishIncomplete(RingwayError):
@@ -188,7 +200,7 @@ class LeaseGone(LeaseLost, NoSuchLease):
 
 
 class Conflict(Refused):
-    """The queue or group exists with different options. It was not changed."""
+    """A queue or group exists with other options, or an id is in use. Nothing was changed."""
 
     code = Code.CONFLICT
 

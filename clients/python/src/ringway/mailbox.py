@@ -1,7 +1,7 @@
 """The reply queue of a client, and the calls that wait for an answer in it.
 
 It belongs to the loop of the connections. Calls outlive connections and servers: while one waits,
-its put is repeated, and the reply queue is declared again under its name.
+its put is repeated under one deduplication id, and the reply queue is declared again.
 
 In a split cluster, that name can belong to a Raft group without a majority. Later calls then get a
 new mailbox, and the old one waits for the answers of its own calls.
@@ -109,10 +109,14 @@ class Mailbox:
         def stored(placed: Placed) -> None:
             question.placed = placed
 
-        if not question.done():
-            waiter = Callback(stored, partial(self._not_put, question), is_obsolete)
-            start = self._engine.start_apart if question.may_be_held else self._engine.start
-            start(question.put, question.deadline, waiter)
+        if question.done():
+            return
+        if not question.begin_attempt():
+            sentence = "the job may have been stored, and its queue would not know a repeat now"
+            return self.end(question, ConnectionLost(sentence))
+        waiter = Callback(stored, partial(self._not_put, question), is_obsolete)
+        start = self._engine.start_apart if question.may_be_held else self._engine.start
+        start(question.put, question.deadline, waiter)
 
     def _withdraw(self, question: Question) -> None:
         """Keeps a job from beginning late. Its put may still be held, or may have been held for a
@@ -130,7 +134,7 @@ class Mailbox:
             self._loop.call_later(RETRY_SECONDS, self._put, question)
         elif isinstance(error, NoSuchQueue) and question.may_be_stored:
             self._check_job(question, error)
-        elif not question.may_be_stored or isinstance(error, ClientClosed):
+        elif not question.may_be_stored or isinstance(error, ClientClosed | ConnectionLost):
             self.end(question, error)
         # Otherwise an earlier attempt may have stored the job, whose answer can still come.
 

@@ -83,7 +83,7 @@ class ServerOutlet:
         self._connection = connection
         self._accepted_bytes = PAYLOAD_BYTES_MAX
         """The size up to which payloads are known to fit."""
-        self._queue = Queue(self.client, app.name, True, None)
+        self._queue = Queue(self.client, app.name, True)
         self._prepared = 0
         """The id of the queue when it was prepared. It changes if a restart loses the queue."""
         self._losses = -1
@@ -114,7 +114,7 @@ class ServerOutlet:
 
     def forget_queue(self) -> None:
         """Lets the next request declare the queue, as in a new process. It was deleted."""
-        self._queue, self._losses, self._prepared = Queue(self.client, self.name, True, None), -1, 0
+        self._queue, self._losses, self._prepared = Queue(self.client, self.name, True), -1, 0
 
     def exists(self) -> bool:
         """Whether there is such a queue that the user may see."""

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from ringway.core import requests
 from ringway.core.control import JobDetails, read_job
 from ringway.core.job import TASK
-from ringway.core.records import BATCH_BYTES_MAX, PAYLOAD_BYTES_MAX, NewMessage, job_record
+from ringway.core.records import AFTER, BATCH_BYTES_MAX, PAYLOAD_BYTES_MAX, NewMessage, job_record
 from ringway.core.ticket import Callback, Waiter
 from ringway.core.waiting import Waiting
 from ringway.errors import (
@@ -353,7 +353,7 @@ def _batches(outlet: ServerOutlet, jobs: Sequence[NewJob]) -> Iterator[_Batch]:
 
 def _condition(earlier: JobDetails | None, token: str, id: str) -> str:
     """The deduplication id of a put. The jobs of a batch share their token."""
-    return f"ringway-after-{_end_ms(earlier)}-{token}{id}"
+    return f"{AFTER}{_end_ms(earlier)}-{token}{id}"
 
 
 def _is_unfinished(job: JobDetails | None) -> bool:

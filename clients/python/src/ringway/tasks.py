@@ -142,8 +142,9 @@ class Tasks:
         """Makes a function a task, which has the function's name unless it gets another.
 
         It runs again up to ``retries`` times, whatever has ended an attempt. This replaces the
-        limits of its pool and its queue. ``timeout`` is the time limit of one attempt.
-        ``on_failure`` is a task of this queue, or its name, for a :class:`ringway.FailedJob`.
+        limit of its pool, but a ``deliveries_max`` that was set for its queue is a ceiling.
+        ``timeout`` is the time limit of one attempt. ``on_failure`` is a task of this queue, or its
+        name, for a :class:`ringway.FailedJob`.
         """
         if function is None:
             return partial(
@@ -252,7 +253,7 @@ class Tasks:
         from ringway import aio
 
         async with aio.connect(**self._connection) as client:
-            await aio.Queue(client, self.name, True, None).work(handle, concurrency, **limits)
+            await aio.Queue(client, self.name, True).work(handle, concurrency, **limits)
 
     def reduce_job(self, id: str) -> tuple[Any, ...]:
         """How pickle finds a job again. It keeps no token, since caches and sessions store it."""

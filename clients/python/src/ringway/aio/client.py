@@ -5,21 +5,22 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
-from weakref import WeakValueDictionary
 
 from ringway.aio.bound import Bound
 from ringway.aio.carrier import Carrier
 from ringway.aio.flow import Flow
+from ringway.aio.holding import check_publish
 from ringway.aio.message import as_messages
 from ringway.aio.queue import Queue
 from ringway.aio.replying import Requester
 from ringway.core import arguments, requests
 from ringway.core.arguments import Seconds, Text, forever, switch
 from ringway.core.control import FIRST_PARTITION, Schedule, read_schedule
+from ringway.core.deadline import Timeout
 from ringway.core.options import OptionValues, patch_of
 from ringway.core.records import NewMessage
 from ringway.core.replies import Binding, Listed, Published
-from ringway.core.setup import Setup
+from ringway.core.setup import Setups
 from ringway.core.sources import Reading
 from ringway.engine import State
 from ringway.errors import InvalidArgument
@@ -97,8 +98,7 @@ class Client:
         self.carrier = Carrier(settings)
         self.requester = Requester(self.carrier)
         self.bound = Bound(self.carrier)
-        self.setups: WeakValueDictionary[int, Setup] = WeakValueDictionary()
-        """By the ids of their queues."""
+        self.setups = Setups()
 
     async def __aenter__(self) -> Client:
         return self
@@ -132,14 +132,14 @@ class Client:
         ``update`` changes it. The :class:`ringway.Controls` among the arguments are set,
         unless the queue has ``strict_declare``.
         """
-        queue = Queue(self, arguments.name(name), True, None)
+        queue = Queue(self, arguments.name(name), True)
         declare = queue.declare_or_update if arguments.switch(update, "update") else queue.declare
         await declare(patch_of(options))
         return queue
 
     async def open(self, name: str) -> Queue:
         """Finds a queue. :class:`ringway.NoSuchQueue` if there is none."""
-        queue = Queue(self, arguments.name(name), False, None)
+        queue = Queue(self, arguments.name(name), False)
         await queue.find()
         return queue
 
@@ -161,12 +161,12 @@ class Client:
             cursor, is_more = page.cursor, page.cursor != 0
         return list(found.values())
 
-    async def bindings(self) -> list[Binding]:
+    async def bindings(self, *, timeout: Timeout = None) -> list[Binding]:
         """The bindings of all queues."""
         found: list[Binding] = []
         cursor, is_more = 0, True
         while is_more:
-            page = await self.carrier.call(requests.bindings(cursor))
+            page = await self.carrier.call(requests.bindings(cursor), timeout)
             found += page.entries
             cursor, is_more = page.cursor, page.cursor != 0
         return found
@@ -194,7 +194,8 @@ class Client:
         """Puts a message, or a batch, to every queue that is bound to this name.
 
         :class:`ringway.PublishIncomplete` if a queue refuses it, unless ``allow_partial`` is set,
-        and if no queue stores it, unless ``allow_unheard`` is set.
+        and if no queue stores it, unless ``allow_unheard`` is set. :class:`ringway.Conflict` if a
+        message has the id of a job that the program holds in one of these queues.
         """
         allowed = switch(allow_partial, "allow_partial"), switch(allow_unheard, "allow_unheard")
         with self.carrier.long_put(), Reading(messages):
@@ -202,6 +203,7 @@ class Client:
             if not records:
                 raise InvalidArgument("messages is empty: there is nothing to publish")
             deadline = self.carrier.engine.deadline(timeout)
+            await check_publish(self, name, records, deadline)
             published = await self.bound.publish(requests.publish(name, records), deadline)
         return published.checked(name, *allowed)
 

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
+from functools import partial
+from weakref import ref
 
 from ringway.aio.intake import Intake
 from ringway.aio.message import Message
+from ringway.core import held
 from ringway.errors import RingwayError, Unsettled
 
 log = logging.getLogger("ringway")
@@ -43,6 +46,8 @@ class Consumer:
         if self._current is None:
             self._intake.give_back()
             raise StopAsyncIteration
+        if self._current.own_id:
+            held.in_context.set(partial(_held, ref(self._current)))
         return self._current
 
     async def __aenter__(self) -> Consumer:
@@ -81,3 +86,9 @@ class Consumer:
                 message.leave()
                 raise Unsettled(_UNSETTLED) from error
             raise Unsettled(f"{_UNSETTLED}. Message {message.sequence} is a dead letter now")
+
+
+def _held(reference: ref[Message]) -> held.Held | None:
+    """The context must not keep a message, since its lease is extended until it is dropped."""
+    message = reference()
+    return message.held() if message else None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ringway.aio.queue import Queue
@@ -12,6 +13,7 @@ from ringway.core import arguments, requests
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.deadline import Timeout
 from ringway.core.flows import SUFFIX, RunState, ask, encoded, read_state
+from ringway.core.setup import Kind, Make
 from ringway.core.waiting import Waiting
 from ringway.errors import DeadlineExceeded, RingwayError
 
@@ -25,15 +27,17 @@ class Flow(Scheduled):
     def __init__(self, client: Client, name: str) -> None:
         self.name = arguments.name(name).removesuffix(SUFFIX)
         self.client = client
-        self._queue = Queue(client, self.name + SUFFIX, False, None)
+        self._queue = Queue(client, self.name + SUFFIX, False)
 
     def __repr__(self) -> str:
         return f"<Flow {self.name}>"
 
     async def define(self, definition: str) -> int:
         """Replaces the definition, in TOML, and returns its version. Existing runs keep theirs."""
-        await self.client.declare(self._queue.name)
+        self._queue = await self.client.declare(self._queue.name)
         version: int = (await self.ask("define", definition))["version"]
+        again = partial(requests.workflow, ask=ask("define", definition))
+        self.remember("workflow", self.name, again)
         return version
 
     async def start(
@@ -92,6 +96,14 @@ class Flow(Scheduled):
     async def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
         """Sends a request about the workflow's schedules."""
         return await self._queue.control(name, value, timeout)
+
+    def remember(self, kind: Kind, name: str, request: Make | None) -> None:
+        """Keeps a request that is repeated after a restart; None forgets it."""
+        self._queue.remember(kind, name, request)
+
+    def remembered(self, kind: Kind, name: str) -> Make | None:
+        """The request that :meth:`remember` has kept."""
+        return self._queue.remembered(kind, name)
 
 
 class Run:

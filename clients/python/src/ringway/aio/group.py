@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass, replace
 from datetime import datetime
-from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from ringway.aio.carrier import Carrier
@@ -13,7 +13,8 @@ from ringway.core import arguments, requests
 from ringway.core.deadline import Timeout
 from ringway.core.replies import GroupFigures
 from ringway.core.requests import Request
-from ringway.errors import Conflict, NoSuchGroup
+from ringway.core.setup import removing
+from ringway.errors import NoSuchGroup
 
 if TYPE_CHECKING:
     from ringway.aio.queue import Queue
@@ -50,17 +51,18 @@ class Group(Source):
         return f"<Group {self.name} of {self._queue.name}>"
 
     async def declare(self, timeout: Timeout = None) -> None:
-        """Creates the group, or finds it. A group that was only opened is not created."""
+        """Creates the group, or finds it. A group that was only opened is not created.
+
+        After a restart it is only looked up, since the queue has repeated its declaration.
+        """
         deadline = self._carrier.engine.deadline(timeout)
-        if self._start is not None:
-            begin = _start_again(self._start) if self._queue_id else _start(self._start)
-            try:
-                await self._do(_CREATE, *begin, timeout=deadline)
-                return
-            except Conflict:
-                if not self._queue_id:
-                    raise
-                # After a restart another program has created it with other flags.
+        if self._start is not None and not self._queue_id:
+            await self._do(_CREATE, *_start(self._start), timeout=deadline)
+            start = _start_again(self._start)
+            again = _Creation(self.name, start, self._paused, self._single_active)
+            self._queue.remember("group", self.name, again)
+            self._queue.remember("deleted group", self.name, None)
+            return
         queue, groups = await self._queue.ask(_listed, deadline)
         found = [group for group in groups if group.name == self.name]
         if not found:
@@ -77,10 +79,18 @@ class Group(Source):
         """Resumes delivery to its consumers."""
         self._paused = False
         await self._do(_ALTER)
+        if isinstance(again := self._queue.remembered("group", self.name), _Creation):
+            self._queue.remember("group", self.name, replace(again, paused=False))
 
     async def delete(self) -> None:
         """Deletes the group, and messages that only this group still needed."""
-        await self._do(_DELETE)
+        with removing(self._forget):
+            await self._do(_DELETE)
+
+    def _forget(self) -> None:
+        self._queue.remember("group", self.name, None)
+        if self.name == "default":  # Each new queue has this group, which would keep all messages.
+            self._queue.remember("deleted group", self.name, _delete_default)
 
     async def ask(self, make: Callable[[int], Request[T]], timeout: Timeout = None) -> T:
         """Sends a request about the group's queue, after restoring the group if necessary."""
@@ -110,17 +120,20 @@ class Group(Source):
             return request.then(lambda answer: (answer[0], queue))
 
         self.number, self._queue_id = await self._queue.ask(make, timeout)
-        if op == _DELETE:
-            # Each new queue has the default group, which would keep all messages.
-            deletion = _delete_default if self.name == "default" else None
-            self._queue.restore(f"group {self.name}", deletion)
-        elif self._start is not None:
-            again = partial(_create, self.name, _start_again(self._start), flags)
-            self._queue.restore(f"group {self.name}", again)
 
 
-def _create(name: str, start: tuple[int, int], flags: int, queue: int) -> Request[Any]:
-    return requests.group(queue, _CREATE, name, *start, flags)
+@dataclass(frozen=True, slots=True)
+class _Creation:
+    """Makes the request that repeats the declaration of a group."""
+
+    name: str
+    start: tuple[int, int]
+    paused: bool
+    single_active: bool
+
+    def __call__(self, queue: int) -> Request[Any]:
+        flags = self.paused | self.single_active << 1
+        return requests.group(queue, _CREATE, self.name, *self.start, flags)
 
 
 def _delete_default(queue: int) -> Request[Any]:

@@ -6,6 +6,7 @@ import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
+from itertools import groupby
 from math import inf
 from time import monotonic
 from traceback import format_exception, format_exception_only
@@ -17,6 +18,7 @@ from ringway.core import arguments, requests, settling
 from ringway.core.answers import CORRELATION, REPLY_TO
 from ringway.core.arguments import Seconds, Text, switch
 from ringway.core.deadline import Timeout
+from ringway.core.held import Held
 from ringway.core.lease import Lease, Way
 from ringway.core.records import PAYLOAD_BYTES_MAX, NewMessage
 from ringway.core.replies import Delivered, Delivery, Settled, Transferred
@@ -58,7 +60,7 @@ _FULFILLED: dict[Way, tuple[Way, ...]] = {
 _SETTLED: dict[Way, str] = {
     "ack": "acknowledged",
     "result": "acknowledged with a result",
-    "nack": "returned to its queue",
+    "nack": "returned to the queue",
     "reject": "rejected",
     "fail": "reported as failed",
     "move": "moved to a lease of its own",
@@ -73,12 +75,14 @@ class Message:
     """
 
     __slots__ = (
+        "__weakref__",
         "_carrier",
         "_position",
         "_record",
         "deliveries",
         "is_blocked",
         "lease",
+        "own_id",
         "sequence",
     )
 
@@ -93,6 +97,11 @@ class Message:
         """How often it was delivered, this time included."""
         self.is_blocked = False
         """Whether a Raft group without a majority has refused its result."""
+        self.own_id: str | None = None
+        """Its id, unless the queue has chosen that."""
+        if self._record.headers and (id := self._record.id) and not id.startswith("@"):
+            self.own_id = id
+            carrier.engine.held[lease.queue, id] = self
 
     def __repr__(self) -> str:
         return f"<Message {self.sequence}, delivery {self.deliveries}, {self.size} bytes>"
@@ -292,11 +301,12 @@ class Message:
         """
         # Also an attempt that fails early keeps ``with`` from acknowledging the message.
         self.lease.intend({self._position}, "result")
-        if not hasattr(to, "ask"):
+        if not hasattr(to, "check_ids"):
             raise InvalidArgument(f"to is {to!r}: pass a queue, as client.open(name) returns it")
         records = [as_message(result).record() for result in results]
         if self.settled or self._position in self.lease.missed:
             raise self._late(ResultLate)
+        await to.check_ids(records, None, self.held())
         restarts: list[Timeout] = []
 
         async def found_again(timeout: Timeout) -> None:
@@ -345,6 +355,12 @@ class Message:
         if settled.late:
             raise self._late(ResultLate)
         self.renew_lease()
+
+    def held(self) -> Held | None:
+        """Its job, if that has an id of its own and the program may still settle it."""
+        if self.own_id and self.lease.may_hold(self._position):
+            return Held(self.lease.queue, self.own_id, self.sequence)
+        return None
 
     def claim(self) -> bool:
         """Reserves a message that was fetched in advance for the program. Returns False if it is
@@ -445,6 +461,35 @@ def settle(messages: list[Message], way: Way, how: How) -> Request[Settled]:
     lease = messages[0].lease
     positions = {message._position for message in messages}
     return settling.noted(lease, positions, way, how(lease.queue, lease.id, positions))
+
+
+async def settle_all(carrier: Carrier, messages: Iterable[Message], way: Way, how: How) -> Settled:
+    """Settles messages with one request for each lease, and then raises if any was late."""
+    whole, kind = Settled(0, 0, 0), LeaseLost
+    late: list[Message] = []
+    for lease, of_one_lease in groupby(messages, lambda message: message.lease):
+        together = list(of_one_lease)
+        if not lease.id:  # They were acknowledged when they were sent.
+            whole += Settled(0, len(together), 0)
+            continue
+        try:
+            settled = await carrier.call(settle(together, way, how))
+            together[0].renew_lease()
+        except NoSuchQueue as error:  # The leases ended with their queue.
+            lease.end()
+            lease.miss({it._position for it in together}, error.fate is Fate.UNKNOWN)
+            settled, kind = Settled(0, 0, len(together)), QueueGone
+        whole += settled
+        if settled.late:
+            late += (it for it in together if lease.ways.get(it._position) not in _FULFILLED[way])
+    if not late:
+        return whole
+    errors = (message._late(kind) for message in late)
+    first = max(errors, key=lambda error: error.fate is Fate.UNKNOWN)
+    counts = f"{whole.settled} messages were {_SETTLED[way]}, and {len(late)} were not"
+    lost = kind(f"{counts}: {first}", first.fate)
+    lost.settled = whole
+    raise lost
 
 
 def tell(carrier: Carrier, request: Request[Settled], may_be_late: bool = False) -> None:

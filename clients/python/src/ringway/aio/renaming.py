@@ -81,7 +81,7 @@ async def _move(client: Client, old: Queue, name: str, patterns: list[str]) -> i
         for pattern in patterns:
             await new.ask(partial(requests.bind, pattern=pattern))
             await old.ask(partial(requests.unbind, pattern=pattern))
-        await old.move(new)
+        await old.move(new, allow_partial=True)
         if left := (await old.stat())["messages"]:
             remedy = f"move them to {name}, and delete {old.name}"
             raise Conflict(f"{left} messages have stayed in {old.name}: {remedy}", Fate.UNKNOWN)
@@ -91,4 +91,6 @@ async def _move(client: Client, old: Queue, name: str, patterns: list[str]) -> i
             await old.ask(lambda queue: requests.pause(queue, paused))
         raise
     await new.pause(paused)
+    # After a restart, the client repeats only what the program has declared for the old name.
+    client.setups.forget(name, client.carrier.engine.dataset)
     return await new.confirm()

@@ -68,12 +68,11 @@ class Requester:
         key = str(next(self._asked))
         job = NewMessage(
             arguments.payload(body[0]),
-            dedup_id=f"{mailbox.name[-32:]}/{key}" if options.dedup else None,
+            dedup_id=f"{mailbox.name[-32:]}/{key}",
             headers=headers | {REPLY_TO: mailbox.name, CORRELATION: key, PARTS: b"1"},
             blob=body[1],
         )
-        may_be_held = options.when_full == "hold"
-        return mailbox, Question(key.encode(), place, job, deadline, parts, may_be_held=may_be_held)
+        return mailbox, Question(key.encode(), place, job, deadline, parts, options)
 
     async def _find(self, queue: Queue, deadline: Deadline) -> tuple[int, Options]:
         """The current id of the queue, and its options."""

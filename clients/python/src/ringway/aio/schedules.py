@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from ringway.core import arguments
+from ringway.core import arguments, requests
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.calls import LimitedCall
 from ringway.core.control import Schedule, read_schedule
 from ringway.core.deadline import Timeout
 from ringway.core.flows import encoded
+from ringway.core.setup import Kind, Make, removing
 from ringway.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -23,6 +25,14 @@ class Scheduled:
 
     async def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
         """Sends a request of job control."""
+        raise NotImplementedError
+
+    def remember(self, kind: Kind, name: str, request: Make | None) -> None:
+        """Keeps a request that is repeated after a restart; None forgets it."""
+        raise NotImplementedError
+
+    def remembered(self, kind: Kind, name: str) -> Make | None:
+        """The request that :meth:`remember` has kept."""
         raise NotImplementedError
 
     async def set_schedule(
@@ -76,7 +86,11 @@ class Scheduled:
             rule["priority"] = arguments.whole(priority, "priority", 7)
         if given:
             rule["headers"] = {key: _text(key, value) for key, value in given}
-        return read_schedule(await self.control("set_schedule", rule))
+        schedule = read_schedule(await self.control("set_schedule", rule))
+        self.remember("schedule", name, partial(requests.control, name="set_schedule", value=rule))
+        if not schedule.paused:
+            self.remember("paused schedule", name, None)
+        return schedule
 
     async def schedules(self) -> list[Schedule]:
         """The schedules, in the order of their names."""
@@ -90,15 +104,26 @@ class Scheduled:
 
     async def remove_schedule(self, name: str) -> Schedule:
         """Deletes a schedule, and returns it as it was."""
-        return read_schedule(await self.control("remove_schedule", arguments.name(name)))
+        with removing(partial(self._forget_schedule, name)):
+            return read_schedule(await self.control("remove_schedule", arguments.name(name)))
+
+    def _forget_schedule(self, name: str) -> None:
+        self.remember("schedule", name, None)
+        self.remember("paused schedule", name, None)
 
     async def pause_schedule(self, name: str) -> Schedule:
         """Lets a schedule leave out its times."""
-        return read_schedule(await self.control("pause_schedule", arguments.name(name)))
+        schedule = read_schedule(await self.control("pause_schedule", arguments.name(name)))
+        # The client must not start a schedule again that the program has stopped.
+        if self.remembered("schedule", name):
+            again = partial(requests.control, name="pause_schedule", value=name)
+            self.remember("paused schedule", name, again)
+        return schedule
 
     async def resume_schedule(self, name: str) -> Schedule:
         """Lets a schedule continue with its next time."""
-        return read_schedule(await self.control("resume_schedule", arguments.name(name)))
+        with removing(partial(self.remember, "paused schedule", name, None)):
+            return read_schedule(await self.control("resume_schedule", arguments.name(name)))
 
     async def run_schedule(self, name: str) -> Schedule:
         """Runs a schedule now, in addition to its times. ``last_id`` names the new job."""

@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from itertools import groupby
 from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, TypeVar
@@ -14,16 +13,16 @@ from typing import TYPE_CHECKING, TypeVar
 from ringway.aio.carrier import Carrier
 from ringway.aio.consumer import Consumer
 from ringway.aio.intake import Intake
-from ringway.aio.message import How, Message, give_back, settle
+from ringway.aio.message import Message, give_back, settle_all
 from ringway.aio.pushed import Pushed
 from ringway.core import arguments, requests
 from ringway.core.arguments import Seconds, switch
 from ringway.core.deadline import Timeout
-from ringway.core.lease import Lease, Way
+from ringway.core.lease import Lease
 from ringway.core.replies import Browsed, Delivery, Page, Settled, State
 from ringway.core.requests import Request
 from ringway.core.routing import part_to_take_from
-from ringway.errors import NoSuchLease, NoSuchQueue, TooManyWaits
+from ringway.errors import NoSuchLease, TooManyWaits
 
 if TYPE_CHECKING:
     from ringway.pool.settings import Handler, Stop
@@ -162,8 +161,9 @@ class Source:
         """Calls ``handle`` with a :class:`ringway.Job` for each message, ``concurrency`` at a time.
 
         A plain function runs in threads, and an async one in an event loop. Its result and its
-        exceptions mean the same as in ``ringway work``. ``attempts`` replaces the queue's limit of
-        deliveries, and ``timeout`` is the time limit of an attempt; a job's own limits come first.
+        exceptions mean the same as in ``ringway work``. ``attempts`` limits the attempts of a job,
+        and ``timeout`` the time of each; a job's own limits come first. A ``deliveries_max`` that
+        was set for the queue is a ceiling.
 
         When the event ``stop`` is set, or without one at SIGTERM or SIGINT, no more jobs begin.
         This returns when the running ones have ended. After ``drain`` seconds they are cancelled.
@@ -205,29 +205,21 @@ class Source:
             cursor, is_more = page.cursor, page.cursor != 0
 
     async def ack(self, messages: Iterable[Message]) -> Settled:
-        """Acknowledges messages with one request for each lease, and counts those that were too
-        late."""
-        return await self._settle(messages, "ack", requests.ack)
+        """Acknowledges messages with one request for each lease.
+
+        :class:`ringway.LeaseLost` if :meth:`Message.ack` would raise that for any of them. The
+        other messages are still acknowledged, and the error's ``settled`` has the counts.
+        """
+        return await settle_all(self._carrier, messages, "ack", requests.ack)
 
     async def nack(self, messages: Iterable[Message], delay: Seconds | None = None) -> Settled:
-        """Returns messages to the queue with one request for each lease."""
-        return await self._settle(messages, "nack", partial(requests.nack, delay=delay))
+        """Returns messages to the queue. It sends requests and raises as :meth:`ack` does."""
+        how = partial(requests.nack, delay=delay)
+        return await settle_all(self._carrier, messages, "nack", how)
 
     async def reject(self, messages: Iterable[Message]) -> Settled:
-        """Makes messages dead letters with one request for each lease."""
-        return await self._settle(messages, "reject", requests.reject)
-
-    async def _settle(self, messages: Iterable[Message], way: Way, how: How) -> Settled:
-        whole = Settled(0, 0, 0)
-        for _, of_one_lease in groupby(messages, lambda message: message.lease):
-            together = list(of_one_lease)
-            try:
-                whole += await self._carrier.call(settle(together, way, how))
-                together[0].renew_lease()
-            except NoSuchQueue:  # The leases ended with their queue.
-                together[0].lease.end()
-                whole += Settled(0, 0, len(together))
-        return whole
+        """Makes messages dead letters. It sends requests and raises as :meth:`ack` does."""
+        return await settle_all(self._carrier, messages, "reject", requests.reject)
 
     def _page(self, state: State, cursor: int, queue: int) -> Request[Page[Browsed]]:
         return requests.browse(queue, self.number, state, cursor)

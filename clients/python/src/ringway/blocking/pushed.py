@@ -167,6 +167,8 @@ class Pushed:
         except (NoSuchQueue, Draining) as error:
             is_same = subscription is self._subscription and self._losses == engine.losses
             if is_same and isinstance(error, NoSuchQueue):
+                with suppress(RingwayError):  # shows the client that its queue was deleted
+                    self._source.confirm(ANSWER_SECONDS)
                 raise
             self._begin_again(subscription, end)
             return self._next(max(end - monotonic(), 0))

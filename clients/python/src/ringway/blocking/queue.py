@@ -6,12 +6,11 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 from math import inf
 from secrets import token_hex
-from time import monotonic, time
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ringway.blocking.absence import Absence
@@ -19,11 +18,12 @@ from ringway.blocking.bodies import Body, store
 from ringway.blocking.calling import Call
 from ringway.blocking.group import Group, Start
 from ringway.blocking.handle import JobHandle
+from ringway.blocking.holding import check_put
 from ringway.blocking.message import as_messages
 from ringway.blocking.renaming import move_to_name
 from ringway.blocking.schedules import Scheduled
 from ringway.blocking.source import Source
-from ringway.core import arguments, requests
+from ringway.core import arguments, held, requests
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.control import (
     FIRST_PARTITION,
@@ -34,9 +34,16 @@ from ringway.core.control import (
     read_job,
 )
 from ringway.core.deadline import Deadline, Timeout
+from ringway.core.held import Held
 from ringway.core.job import SESSION
-from ringway.core.options import Options, OptionValues, only, options_of, patch_of, values_of
-from ringway.core.records import BATCH_BYTES_MAX, PAYLOAD_BYTES_MAX, NewMessage, plain_record
+from ringway.core.options import OptionValues, only, patch_of, values_of
+from ringway.core.records import (
+    BATCH_BYTES_MAX,
+    PAYLOAD_BYTES_MAX,
+    NewMessage,
+    is_remembered,
+    plain_record,
+)
 from ringway.core.replies import (
     Description,
     GroupFigures,
@@ -47,7 +54,7 @@ from ringway.core.replies import (
 )
 from ringway.core.requests import Request
 from ringway.core.routing import Spreading
-from ringway.core.setup import Setup
+from ringway.core.setup import Kind, Make, Setup, removing
 from ringway.core.sources import Reading
 from ringway.core.waiting import Waiting
 from ringway.errors import (
@@ -56,10 +63,10 @@ from ringway.errors import (
     Fate,
     Forbidden,
     InvalidArgument,
-    InvalidOption,
     NoSuchGroup,
     NoSuchQueue,
     OtherShard,
+    Refused,
     RingwayError,
     TooLarge,
     Unsupported,
@@ -76,19 +83,20 @@ _ANSWER_SECONDS = 0.1
 """A put that is confirmed waits no longer for a new description of its queue."""
 
 
-def _clocks() -> tuple[float, float]:
-    """The first clock stops while the host sleeps, the second can be set."""
-    return monotonic(), time()
+def _answered(reply: Any) -> Any:
+    """The reply to a request that the client does not send to an older server."""
+    if reply is None:
+        raise Unsupported("the server is older than this client: upgrade it", Fate.NOT_SENT)
+    return reply
 
 
 @dataclass(frozen=True, slots=True)
 class _Place:
-    """The id of the queue, when it was found, and how many connections had ended by then."""
+    """The id of the queue, and how many connections had ended when it was found."""
 
     id: int
     losses: int
     description: Description | None = None
-    found: tuple[float, float] = field(default_factory=_clocks)
     single_put: Request[Placed] | None = None
     """A put of one message that lacks its record, if all such puts are alike."""
 
@@ -99,24 +107,20 @@ class _Place:
             like = requests.put(self.id, [b""])
         return replace(self, description=description, single_put=like)
 
-    def age(self) -> float:
-        """Seconds since the queue was found."""
-        return max(now - then for now, then in zip(_clocks(), self.found, strict=True))
-
 
 class Queue(Source, Scheduled):
     """Made by :meth:`Client.declare` and :meth:`Client.open`.
 
-    It keeps the queue's id. If the server has lost its queues in a restart, the client declares or
-    opens the queue by name as it did before. A queue that was deleted is not declared again.
+    It keeps the queue's id. If the server has lost its queues in a restart, the client repeats its
+    declarations, and opens the queue by its name. A queue that was deleted is not declared again.
     """
 
-    def __init__(self, client: Client, name: str, declare: bool, options: Options | None) -> None:
+    def __init__(self, client: Client, name: str, declare: bool) -> None:
         super().__init__(client.carrier, name)
         self._client = client
         self._was_found = False
         self._dataset: int | None = None
-        self._setup = Setup(is_declared=declare, options=options)
+        self._setup = Setup(is_declared=declare)
         self._place: _Place | None = None
         self._spreading = Spreading()
 
@@ -153,7 +157,7 @@ class Queue(Source, Scheduled):
             with self._carrier.long_put(), Reading(payload):
                 payload, blob = store(self._carrier, self.ask, payload, timeout)
                 record = NewMessage(payload, *traits, blob, id, tenant, keep_earlier).record()
-                return self._put([record], dedup_id is not None, timeout)
+                return self._put_jobs([record], is_remembered(dedup_id), timeout)
         is_plain = not (delay or priority or headers) and at is None and ttl is None
         if is_plain and key is None and dedup_id is None and id is None and tenant is None:
             record = plain_record(payload)
@@ -168,7 +172,7 @@ class Queue(Source, Scheduled):
             return self._put([record], False, timeout)
         given = key, delay, at, ttl, priority, dedup_id, headers
         message = NewMessage(payload, *given, None, id, tenant, keep_earlier)
-        return self._put([message.record()], dedup_id is not None, timeout)
+        return self._put_jobs([message.record()], is_remembered(dedup_id), timeout)
 
     def put_many(
         self,
@@ -178,8 +182,8 @@ class Queue(Source, Scheduled):
     ) -> Placed:
         """Puts messages of up to 64 KiB each and 1 MiB together: all of them or none.
 
-        If the queue has a deduplication window (``dedup``), the put is repeated after a lost
-        connection.
+        The put is repeated after a lost connection if each message has a ``dedup_id``, or if the
+        queue has ``dedup``.
         """
         with Reading(messages):
             return self._put_batch(as_messages(messages), timeout)
@@ -188,18 +192,22 @@ class Queue(Source, Scheduled):
         records, have_ids = [], True
         for message in batch:
             records.append(message.record())
-            have_ids = have_ids and message.dedup_id is not None
+            have_ids = have_ids and is_remembered(message.dedup_id)
         if not records:
             return Placed(())
         if sum(map(len, records)) > BATCH_BYTES_MAX:
             error = TooLarge("a batch has 1 MiB at most: put it in several")
             error.fate = Fate.NOT_SENT
             raise error
-        return self._put(records, have_ids, timeout)
+        return self._put_jobs(records, have_ids, timeout)
 
     def put_records(self, records: list[bytes]) -> Placed:
-        """Like :meth:`put_many`, for encoded messages that have deduplication ids."""
-        return self._put(records, True, None)
+        """Like :meth:`put_many`, for the encoded jobs of tasks."""
+        return self._put_jobs(records, False, None)
+
+    def check_ids(self, records: list[bytes], timeout: Timeout, *more: Held | None) -> None:
+        """:class:`ringway.Conflict` if a record has the id of a job that the program holds."""
+        check_put(self._carrier, self, records, self._carrier.engine.deadline(timeout), *more)
 
     def job(self, id: Label) -> JobHandle[bytes]:
         """The job with this id. The server is not asked."""
@@ -233,21 +241,14 @@ class Queue(Source, Scheduled):
     def alter(self, **changes: Unpack[OptionValues]) -> None:
         """Changes the given options and controls of the queue: all or none."""
         patch = patch_of(changes)
-        if defined := self.ask(lambda queue: requests.patch(queue, "alter", patch)):
-            self._remember(patch, defined["options"])
-        else:  # the server knows no patches
-            self.configure(only(patch, features=True))
-            if values := values_of(only(patch, features=False)):
-                options = options_of(asdict((self.describe()).options) | values)
-                self.ask(lambda queue: requests.alter(queue, options))
-                self._remember(patch, patch_of(asdict(options)))
+        _answered(self.ask(lambda queue: requests.patch(queue, "alter", patch)))
+        self._remember_options(patch)
         self.describe()
 
     def options(self) -> dict[str, Any]:
         """The values of all options and controls, as :meth:`alter` takes them."""
-        if defined := self.ask(lambda queue: requests.patch(queue, "options", {})):
-            return values_of(defined["options"])
-        return asdict((self.describe()).options) | asdict(self.controls())
+        defined = self.ask(lambda queue: requests.patch(queue, "options", {}))
+        return values_of(_answered(defined)["options"])
 
     def rename(self, name: str) -> None:
         """Renames the queue and its dead letters. Messages, groups and bindings stay.
@@ -262,16 +263,13 @@ class Queue(Source, Scheduled):
         except OtherShard:
             number = move_to_name(self._client, self, name)
         self._client.bound.rename(self.name, name)
+        self._setup = self._client.setups.rename(self._setup, name, number)
         self.name = name
         self._place = _Place(number, self._carrier.engine.losses)
-        self._setup = self._client.setups[number] = self._setup.take()
-        self._setup.queue = number
 
     def pause(self, what: Pause = "both") -> None:
         """Pauses puts, takes, or both, until :meth:`resume`."""
         self.ask(lambda queue: requests.pause(queue, what))
-        paused = partial(requests.pause, what=what)
-        self.restore("pause", paused if what != "nothing" else None)
 
     def resume(self) -> None:
         """Resumes puts and takes."""
@@ -283,10 +281,13 @@ class Queue(Source, Scheduled):
 
     def delete(self) -> int:
         """Deletes the queue and returns the number of its messages."""
-        messages = self.ask(requests.delete)
+        with removing(self._forget):
+            return self.ask(requests.delete)
+
+    def _forget(self) -> None:
         self._setup.take()
+        self._client.setups.keep(self._setup)
         self._client.bound.remove(self.name)
-        return messages
 
     def stat(self) -> dict[str, int]:
         """The queue's figures, such as ``ready`` and ``puts``; see docs/protocol-reference.md."""
@@ -322,55 +323,56 @@ class Queue(Source, Scheduled):
         """Binds the queue to a pattern: it gets all messages that are published under matching
         names. Returns whether the binding is new."""
         changed = self.ask(lambda queue: requests.bind(queue, pattern))
-        self.restore(f"bind {pattern}", partial(requests.bind, pattern=pattern))
+        self.remember("binding", pattern, partial(requests.bind, pattern=pattern))
         self._client.bound.add(self, pattern)
         return changed > 0
 
     def unbind(self, pattern: str) -> bool:
         """Removes a binding, and returns whether it existed."""
-        changed = self.ask(lambda queue: requests.unbind(queue, pattern))
-        self.restore(f"bind {pattern}", None)
-        self._client.bound.remove(self.name, pattern)
-        return changed > 0
+
+        def forget() -> None:
+            self.remember("binding", pattern, None)
+            self._client.bound.remove(self.name, pattern)
+
+        with removing(forget):
+            return self.ask(lambda queue: requests.unbind(queue, pattern)) > 0
 
     def remove(self, sequences: Sequence[int] | int) -> Removed:
         """Removes up to 1,024 messages by their sequences, for example to cancel delayed ones."""
         return self.ask(lambda queue: requests.remove(queue, sequences))
 
     def move(
-        self, to: Queue | None = None, *, header: tuple[str, Text] | None = None
+        self,
+        to: Queue | None = None,
+        *,
+        header: tuple[str, Text] | None = None,
+        allow_partial: bool = False,
     ) -> Moved:
         """Moves the messages that wait now: all, or those with this header and value.
 
         Without ``to``, dead letters return to the queues from which they came.
+        :class:`ringway.MoveIncomplete` if some have to stay, unless ``allow_partial`` is set.
         """
+        allow_partial = arguments.switch(allow_partial, "allow_partial")
         wanted = arguments.pairs([header], "header")[0] if header is not None else None
         if to is not None and not hasattr(to, "confirm"):
             raise InvalidArgument(f"to is {to!r}: pass a queue, as client.open(name) returns it")
         name = (to.describe()).name if to else None
-        if moved := self._move({"to": name, "redrive": to is None}, wanted):
-            return moved
-        # The server is too old to move by itself. Messages that arrive meanwhile are not counted.
-        total, count, refused = (self.stat())["messages"], 0, 0
-        while count < total:
-            target, limit = to.confirm() if to else 0, min(total - count, 1024)
-            part = self.ask(
-                partial(requests.move, to=target, limit=limit, redrive=to is None, header=wanted)
-            )
-            count, refused = count + part.moved, refused + part.refused
-            if not part.more:
-                break
-        return Moved(count, refused, False)
+        moved = self._move({"to": name, "redrive": to is None}, wanted)
+        return moved.checked(allow_partial)
 
-    def redrive(self, *, header: tuple[str, Text] | None = None) -> Moved:
-        """Brings the dead letters of this queue back, also from the queue of ``dead_letters``."""
+    def redrive(
+        self, *, header: tuple[str, Text] | None = None, allow_partial: bool = False
+    ) -> Moved:
+        """Brings the dead letters of this queue back, also from the queue of ``dead_letters``. It
+        raises as :meth:`move` does."""
+        allow_partial = arguments.switch(allow_partial, "allow_partial")
         wanted = arguments.pairs([header], "header")[0] if header is not None else None
-        if moved := self._move({"dead_letters": True, "redrive": True}, wanted):
-            return moved
-        raise Unsupported("the server is too old for this: call move() on the dead-letter queue")
+        moved = self._move({"dead_letters": True, "redrive": True}, wanted)
+        return moved.checked(allow_partial)
 
-    def _move(self, task: dict[str, Any], header: tuple[str, bytes] | None) -> Moved | None:
-        """Lets the server move messages, and waits for the end. None if it is too old for that."""
+    def _move(self, task: dict[str, Any], header: tuple[str, bytes] | None) -> Moved:
+        """Lets the server move messages, and waits for the end."""
         if header and not header[0]:
             raise InvalidArgument("header has no name: leave it out to move all messages")
         task |= {"id": token_hex(8), "header": header and [header[0], list(header[1])]}
@@ -383,8 +385,8 @@ class Queue(Source, Scheduled):
                 self.control("queue", {"cancel_move": task["id"]}, 2)
             raise
 
-    def _follow_move(self, task: dict[str, Any]) -> Moved | None:
-        waiting, absence, has_begun = Waiting(None), Absence(self._carrier), False
+    def _follow_move(self, task: dict[str, Any]) -> Moved:
+        waiting, absence = Waiting(None), Absence(self._carrier)
         while True:
             task["wait_ms"], _ = waiting.next_request()
             limit = self._carrier.engine.deadline(None).left(task["wait_ms"] / 1000)
@@ -393,11 +395,8 @@ class Queue(Source, Scheduled):
             except Draining as error:  # the move continues when its Raft group is back
                 absence.pause(error, inf)
                 continue
-            if reply is None and has_begun:
-                raise Conflict(requests.OLDER_HOST)
-            has_begun = True
-            if reply is None or reply["state"] == "completed":
-                return Moved(reply["moved"], reply["refused"], False) if reply else None
+            if _answered(reply)["state"] == "completed":
+                return Moved(reply["moved"], reply["refused"], False)
             if reply["state"] != "running":
                 raise Conflict(f"the move has ended early, after {reply['moved']} messages")
             self.sleep(waiting.pause())
@@ -430,20 +429,38 @@ class Queue(Source, Scheduled):
         call.reading = reading
         return call
 
-    def declare(self, patch: dict[str, Any]) -> None:
-        """Creates or finds the queue, with options that are the fields of a request."""
-        losses = self._carrier.engine.losses
-        if patch and (defined := self._carrier.call(self._declaration(patch))):
-            self._place, self._was_found = _Place(defined["queue"], losses), True
-            self._dataset = self._carrier.engine.dataset
-            self._share_setup(defined["queue"])
-            self._remember(patch, defined["options"])
-            return
-        # Without options, or for a server that knows no patches.
-        values = values_of(only(patch, features=False))
-        self._setup.options = options_of(values) if values else None
-        self.find()
-        self.configure(only(patch, features=True))
+    def declare(self, patch: dict[str, Any], timeout: Timeout = None) -> _Place:
+        """Finds the queue for the first time. If the object may do so, it creates the queue with
+        options that are the fields of a request."""
+        engine, setups = self._carrier.engine, self._client.setups
+        deadline = engine.deadline(timeout)
+        if setups.may_be_lost(self.name, engine.losses):
+            # A restart shows only on a new connection. Earlier declarations have to come first.
+            self._carrier.call(requests.ping(), deadline)
+            self._repeat_declarations(deadline)
+        losses = engine.losses
+        try:
+            if self._setup.is_declared:
+                number = self._create(patch, deadline)
+            else:
+                number = self._open(deadline)
+        except NoSuchQueue:
+            setups.forget(self.name, engine.dataset)
+            raise
+        self._repeat_declarations(deadline)  # some may have waited for this queue
+        place = self._settle_in(number, losses)
+        self._remember_options(patch)
+        return place
+
+    def _create(self, patch: dict[str, Any], deadline: Deadline) -> int:
+        if not patch:
+            partition = self._carrier.engine.partition_of(self.name)
+            return self._carrier.call(requests.declare(self.name, None, partition), deadline)
+        return int(_answered(self._carrier.call(self._declaration(patch), deadline))["queue"])
+
+    def _open(self, deadline: Deadline) -> int:
+        partition = self._carrier.engine.partition_of(self.name)
+        return self._carrier.call(requests.open_queue(self.name, partition), deadline)
 
     def _declaration(self, patch: dict[str, Any], **fields: object) -> Request[Any]:
         declare = {"name": self.name, "options": patch, **fields}
@@ -459,32 +476,9 @@ class Queue(Source, Scheduled):
             self.alter(**values_of(patch))
         self._setup.updated.update(only(patch, features=False))
 
-    def _remember(self, patch: dict[str, Any], result: dict[str, Any]) -> None:
-        """Keeps the result of a patch for a server that loses its queues."""
-        setup = self._setup
-        if only(patch, features=False):
-            level = patch.get("level", setup.options.level if setup.options else None)
-            setup.options = options_of(values_of(only(result, features=False)) | {"level": level})
-        if controls := only(patch, features=True):
-            setup.controls |= controls
-            # Older servers know only "configure", which gets no new options.
-            request = "alter" if "strict_declare" in setup.controls else "configure"
-            configure = partial(requests.control, name=request, value=setup.controls)
-            self.restore("controls", configure)
-
-    def configure(self, controls: dict[str, Any]) -> None:
-        """Sets controls, which are the fields of a request, now and after the queue was lost."""
-        if not controls:
-            return
-        try:
-            self.control("configure", controls)
-        except Forbidden:
-            # As with options, each user of a queue may declare the values that it has.
-            present = self.control("controls", {})
-            if any(str(present.get(name, 0)) != str(it or 0) for name, it in controls.items()):
-                raise
-            return
-        self._remember(controls, controls)
+    def _remember_options(self, patch: dict[str, Any]) -> None:
+        self._setup.options = self._setup.options | patch
+        self._client.setups.keep(self._setup)
 
     def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
         """Sends a request of job control."""
@@ -521,7 +515,7 @@ class Queue(Source, Scheduled):
             if place.losses == self._carrier.engine.losses:
                 self._forget_if_deleted(place, deadline)
                 raise
-        place = self._find_again(place, deadline)
+        place = self._find_again(deadline)
         if found_again:
             found_again(deadline)
         return self._carrier.call(make(place.id), deadline)
@@ -535,79 +529,102 @@ class Queue(Source, Scheduled):
         return number, parts
 
     def find(self, timeout: Timeout = None) -> _Place:
-        """Declares or opens the queue once, and restores its groups and bindings."""
-        if self._place is None:
-            deadline = self._carrier.engine.deadline(timeout)
-            losses = self._carrier.engine.losses
-            partition = self._carrier.engine.partition_of(self.name)
-            if self._setup.is_declared:
-                request = requests.declare(self.name, self._setup.options, partition)
-            else:
-                request = requests.open_queue(self.name, partition)
+        """Declares or opens the queue once, and again after a restart has lost it."""
+        if place := self._place:
+            return place
+        if not self._was_found:
+            return self.declare({}, timeout)
+        engine = self._carrier.engine
+        deadline, losses = engine.deadline(timeout), engine.losses
+        if self._setup.is_in(engine.dataset):
+            return self._find_by_name(deadline)
+        number = self._repeat_options(deadline)
+        if number != self._setup.queue:
+            self._repeat_parts(number, deadline)
+        return self._settle_in(number, losses)
+
+    def _settle_in(self, number: int, losses: int) -> _Place:
+        """Notes the queue's id. The object takes the setup of the client's other ones."""
+        self._dataset = self._carrier.engine.dataset
+        self._setup = self._client.setups.share(self.name, self._setup, number, self._dataset)
+        self._place = place = _Place(number, losses)
+        self._was_found = True
+        return place
+
+    def _repeat_declarations(self, deadline: Deadline) -> None:
+        """Repeats all declarations of the client that a restart has lost. A queue that refuses them
+        gets them again when it is used."""
+        engine = self._carrier.engine
+        for setup in self._client.setups.lost(self.name, engine.losses, engine.dataset):
+            queue = Queue(self._client, setup.name, False)
+            queue._setup, queue._was_found = setup, True
             try:
-                number = self._carrier.call(request, deadline)
-            except Conflict:
-                if not self._was_found:
-                    raise
-                # After a restart another program has declared it with other options.
-                request = requests.open_queue(self.name, partition)
-                number = self._carrier.call(request, deadline)
-                if number != self._setup.queue:
-                    self._update_again(deadline)
-            place, dataset = _Place(number, losses), self._carrier.engine.dataset
-            if not self._was_found:
-                self._share_setup(number)
-            elif number != self._setup.queue:
-                self._set_up_again(number, deadline)
-            self._place, self._was_found, self._dataset = place, True, dataset
-        return self._place
+                queue.find(deadline)
+            except Refused as error:
+                if queue.name != self.name:
+                    log.warning("after a restart, the queue %s is not back: %s", queue.name, error)
 
-    def _share_setup(self, number: int) -> None:
-        """Notes the queue's id. A new object takes the setup of the client's other ones."""
-        shared = self._client.setups.setdefault(number, self._setup)
-        shared.is_declared |= self._setup.is_declared
-        shared.options = shared.options or self._setup.options
-        self._setup, shared.queue = shared, number
-
-    def _set_up_again(self, number: int, deadline: Timeout) -> None:
-        for request in self._setup.requests(number):
-            # Another program has changed the groups, or only another user may set the controls.
-            with suppress(Conflict, Forbidden, NoSuchGroup):
-                self._carrier.call(request, deadline)
-        if "pause" in self._setup.parts:
-            log.warning("after a restart, the queue %s is paused again", self.name)
-        self._setup.queue = number
-        self._client.setups.setdefault(number, self._setup)
-
-    def _update_again(self, deadline: Timeout) -> None:
-        """Gives the queue its options back after another program has declared it first.
-
-        The server decides which of them are safe.
-        """
-        wanted = patch_of(asdict(self._setup.options or Options()))
-        wanted.pop("level", None)
-        request = self._declaration(wanted, restores=True, updated=sorted(self._setup.updated))
+    def _repeat_options(self, deadline: Deadline) -> int:
+        """Finds or creates the queue with the client's options, and returns its id."""
+        setup = self._setup
+        if not setup.is_declared:
+            number = self._open(deadline)
+            if setup.options and number != setup.queue:
+                alter = requests.patch(number, "alter", setup.options)
+                self._repeat("its options", alter, deadline)
+            return number
         try:
-            defined = self._carrier.call(request, deadline)
-        except (Forbidden, InvalidOption, Unsupported) as error:
-            log.warning("the queue %s has lost its options in a restart: %s", self.name, error)
-            return
-        restored = values_of(defined["options"]) if defined else {}
-        for name, value in values_of(wanted).items():
-            if restored.get(name, value) != value:
-                sentence = "after a restart, %s of the queue %s is no longer %s"
-                log.warning(sentence, name, self.name, value)
+            return self._create(setup.options, deadline)
+        except (Conflict, Forbidden) as refusal:
+            try:
+                number = self._open(deadline)
+            except NoSuchQueue:
+                raise refusal from None
+        if number == setup.queue:
+            return number
+        # Another program has declared it first. The server decides which options are safe.
+        wanted = {name: value for name, value in setup.options.items() if name != "level"}
+        request = self._declaration(wanted, restores=True, updated=sorted(setup.updated))
+        if defined := self._repeat("its options", request, deadline):
+            restored = values_of(defined["options"])
+            for name, value in values_of(only(wanted, features=False)).items():
+                if restored.get(name, value) != value:
+                    sentence = "after a restart, %s of the queue %s is no longer %s"
+                    log.warning(sentence, name, self.name, value)
+        return number
+
+    def _repeat_parts(self, number: int, deadline: Deadline) -> None:
+        for (kind, name), make in self._setup.ordered_parts():
+            self._repeat(f"the {kind} {name}", make(number), deadline)
+
+    def _repeat(self, what: str, request: Request[T], deadline: Deadline) -> T | None:
+        """Repeats a declaration. Logs a refusal that another attempt would get too."""
+        try:
+            return self._carrier.call(request, deadline)
+        except NoSuchGroup:  # another program has deleted the default group too
+            return None
+        except Refused as error:
+            if isinstance(error, NoSuchQueue) or error.retry_after is not None:
+                raise
+            log.warning("the queue %s has lost %s in a restart: %s", self.name, what, error)
+            return None
 
     def known_id(self) -> int | None:
         """The id that the queue had last; None while it has to be found again."""
         place = self._place
         return place.id if place else None
 
-    def restore(self, what: str, request: Callable[[int], Request[Any]] | None) -> None:
-        """Stores a request that restores a part of the queue after a restart; None removes it."""
-        self._setup.parts.pop(what, None)
+    def remember(self, kind: Kind, name: str, request: Make | None) -> None:
+        """Keeps the request that repeats a part of the queue after a restart; None forgets it."""
         if request:
-            self._setup.parts[what] = request
+            self._setup.parts[kind, name] = request
+        elif not self._setup.parts.pop((kind, name), None):
+            return
+        self._client.setups.keep(self._setup)
+
+    def remembered(self, kind: Kind, name: str) -> Make | None:
+        """The request for a part that the client has declared."""
+        return self._setup.parts.get((kind, name))
 
     def describe_once(self, timeout: Timeout = None) -> Description:
         """The description of the queue, which is requested once."""
@@ -617,13 +634,22 @@ class Queue(Source, Scheduled):
 
     def opened_anew(self, timeout: Timeout = None) -> Queue:
         """The queue that has this name now. It is not created."""
-        queue = Queue(self._client, self.name, False, None)
+        queue = Queue(self._client, self.name, False)
         queue.find(timeout)
         return queue
 
     def wait_max(self, timeout: Timeout = None) -> float:
         """The longest wait of a take, in seconds."""
         return (self.describe_once(timeout)).options.wait_max
+
+    def _put_jobs(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:
+        """Puts records that may have the ids of jobs."""
+        if self._carrier.engine.held or held.in_context.get() or held.in_process:
+            timeout = self._carrier.engine.deadline(timeout)
+            with self._carrier.long_put():
+                self.check_ids(records, timeout)
+                return self._put(records, have_ids, timeout)
+        return self._put(records, have_ids, timeout)
 
     def _put(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:
         """Puts records. This is :meth:`ask` with fewer calls, since it runs for each message."""
@@ -638,7 +664,7 @@ class Queue(Source, Scheduled):
         # A spread queue detects repeats only by deduplication ids.
         is_numbered = options.dedup > 0 and description.parts == 1
         producer = self._client.producer() if is_numbered else None
-        repeat_for = options.dedup if is_numbered or have_ids else 0
+        repeat_for = options.dedup_ids if is_numbered or have_ids else 0
         held = options.wait_max if options.when_full == "hold" else 0
         request = requests.put(place.id, records, producer, repeat_for, held)
         try:
@@ -655,9 +681,9 @@ class Queue(Source, Scheduled):
             if self._spreading.count_put():
                 self._follow_spreading()
             return placed
-        place = self._find_again(place, deadline)
-        request = requests.put(place.id, records, producer, repeat_for, held)
-        return carrier.put(request, deadline)
+        # The queue that has the name now may not recognize a repeat in the same way.
+        self._find_again(deadline)
+        return self._put(records, have_ids, deadline)
 
     def _follow_spreading(self) -> None:
         with suppress(RingwayError):
@@ -685,55 +711,56 @@ class Queue(Source, Scheduled):
         finally:
             turns.in_flight.pop()
 
-    def _find_again(self, place: _Place, deadline: Deadline) -> _Place:
+    def _find_again(self, deadline: Deadline) -> _Place:
         """Finds the queue after its id was refused. The refused request had no effect, so it can be
         repeated with the new id."""
-        if self._has_lost_queues(place, deadline):
-            self._place = None
-            return self.find(deadline)
-        # Either the refusal has concerned another queue in the request, or this one was deleted.
-        engine = self._carrier.engine
-        losses, setup = engine.losses, self._setup
-        request = requests.open_queue(self.name, engine.partition_of(self.name))
+        if not self._has_lost_queue():
+            # Either the refusal has concerned another queue in the request, or this one was
+            # deleted, or another object has restored it.
+            return self._find_by_name(deadline)
+        self._repeat_declarations(deadline)
+        self._place = None
+        return self.find(deadline)
+
+    def _find_by_name(self, deadline: Deadline) -> _Place:
+        """Finds the queue on a server that has had all of its declarations."""
+        losses, setup = self._carrier.engine.losses, self._setup
         try:
-            number = self._carrier.call(request, deadline)
+            number = self._open(deadline)
         except NoSuchQueue:
-            self._forget_if_deleted(place, deadline)
-            self._setup = Setup()
+            if self._has_lost_queue():  # during this request
+                return self._find_again(deadline)
+            self._note_deletion()
             raise
+        if self._has_lost_queue():
+            return self._find_again(deadline)
         if number != setup.queue:
-            # The groups, bindings and pauses of the deleted queue do not concern its successor.
+            # The groups, bindings and schedules of the deleted queue do not concern its successor.
             if setup.options or setup.parts:
                 log.warning("the queue %s was replaced, and has lost its setup", self.name)
             self._client.bound.drop(self)
-            self._setup = Setup(is_declared=setup.is_declared, options=setup.options)
-            self._share_setup(number)
-        self._place = place = _Place(number, losses)
-        return place
+            setup.parts = {}
+        return self._settle_in(number, losses)
 
     def _forget_if_deleted(self, place: _Place, deadline: Deadline) -> None:
-        """Keeps a later restart from restoring a deleted queue. The refusal of a request may have
-        concerned another queue in it."""
-        setup = self._setup
-        if not (setup.is_declared or setup.parts):
+        """The refusal of a request may have concerned another queue in it."""
+        if self._setup.is_empty or self._setup.queue != place.id:
             return
         with suppress(RingwayError):
             try:
                 self._carrier.call(requests.describe(place.id), deadline)
             except NoSuchQueue:
-                if not self._has_lost_queues(place, deadline):
-                    setup.take()
-                    self._client.bound.drop(self)
+                self._note_deletion()
 
-    def _has_lost_queues(self, place: _Place, deadline: Deadline) -> bool:
+    def _note_deletion(self) -> None:
+        """Keeps a later restart from restoring a queue that is gone, unless a restart is why."""
+        if not self._has_lost_queue():
+            self._setup.take()
+            self._client.bound.drop(self)
+
+    def _has_lost_queue(self) -> bool:
         """Whether the queue was found on another server, or before a restart that has lost it."""
-        if self._dataset and (dataset := self._carrier.engine.dataset):
-            return dataset != self._dataset
-        # An older server shows only its age.
-        figures = (self._carrier.call(requests.stat(), deadline))[0]
-        # The queues are as old as the data directory, if there is one.
-        age_ms = max(figures.get("uptime_ms", 0), figures.get("data_age_ms", 0))
-        return age_ms / 1000 <= place.age()
+        return not self._setup.is_in(self._carrier.engine.dataset)
 
     def _describe(self, timeout: Timeout) -> Description:
         description = self.ask(requests.describe, timeout)

@@ -82,7 +82,7 @@ def _move(client: Client, old: Queue, name: str, patterns: list[str]) -> int:
         for pattern in patterns:
             new.ask(partial(requests.bind, pattern=pattern))
             old.ask(partial(requests.unbind, pattern=pattern))
-        old.move(new)
+        old.move(new, allow_partial=True)
         if left := (old.stat())["messages"]:
             remedy = f"move them to {name}, and delete {old.name}"
             raise Conflict(f"{left} messages have stayed in {old.name}: {remedy}", Fate.UNKNOWN)
@@ -92,4 +92,6 @@ def _move(client: Client, old: Queue, name: str, patterns: list[str]) -> int:
             old.ask(lambda queue: requests.pause(queue, paused))
         raise
     new.pause(paused)
+    # After a restart, the client repeats only what the program has declared for the old name.
+    client.setups.forget(name, client.carrier.engine.dataset)
     return new.confirm()

@@ -4,14 +4,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from ringway.core import arguments
+from ringway.core import arguments, requests
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.calls import LimitedCall
 from ringway.core.control import Schedule, read_schedule
 from ringway.core.deadline import Timeout
 from ringway.core.flows import encoded
+from ringway.core.setup import Kind, Make, removing
 from ringway.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -24,6 +26,14 @@ class Scheduled:
 
     def control(self, name: str, value: object, timeout: Timeout = None) -> Any:
         """Sends a request of job control."""
+        raise NotImplementedError
+
+    def remember(self, kind: Kind, name: str, request: Make | None) -> None:
+        """Keeps a request that is repeated after a restart; None forgets it."""
+        raise NotImplementedError
+
+    def remembered(self, kind: Kind, name: str) -> Make | None:
+        """The request that :meth:`remember` has kept."""
         raise NotImplementedError
 
     def set_schedule(
@@ -77,7 +87,11 @@ class Scheduled:
             rule["priority"] = arguments.whole(priority, "priority", 7)
         if given:
             rule["headers"] = {key: _text(key, value) for key, value in given}
-        return read_schedule(self.control("set_schedule", rule))
+        schedule = read_schedule(self.control("set_schedule", rule))
+        self.remember("schedule", name, partial(requests.control, name="set_schedule", value=rule))
+        if not schedule.paused:
+            self.remember("paused schedule", name, None)
+        return schedule
 
     def schedules(self) -> list[Schedule]:
         """The schedules, in the order of their names."""
@@ -91,15 +105,26 @@ class Scheduled:
 
     def remove_schedule(self, name: str) -> Schedule:
         """Deletes a schedule, and returns it as it was."""
-        return read_schedule(self.control("remove_schedule", arguments.name(name)))
+        with removing(partial(self._forget_schedule, name)):
+            return read_schedule(self.control("remove_schedule", arguments.name(name)))
+
+    def _forget_schedule(self, name: str) -> None:
+        self.remember("schedule", name, None)
+        self.remember("paused schedule", name, None)
 
     def pause_schedule(self, name: str) -> Schedule:
         """Lets a schedule leave out its times."""
-        return read_schedule(self.control("pause_schedule", arguments.name(name)))
+        schedule = read_schedule(self.control("pause_schedule", arguments.name(name)))
+        # The client must not start a schedule again that the program has stopped.
+        if self.remembered("schedule", name):
+            again = partial(requests.control, name="pause_schedule", value=name)
+            self.remember("paused schedule", name, again)
+        return schedule
 
     def resume_schedule(self, name: str) -> Schedule:
         """Lets a schedule continue with its next time."""
-        return read_schedule(self.control("resume_schedule", arguments.name(name)))
+        with removing(partial(self.remember, "paused schedule", name, None)):
+            return read_schedule(self.control("resume_schedule", arguments.name(name)))
 
     def run_schedule(self, name: str) -> Schedule:
         """Runs a schedule now, in addition to its times. ``last_id`` names the new job."""

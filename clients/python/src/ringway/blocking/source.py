@@ -7,7 +7,6 @@ from collections import deque
 from collections.abc import Iterator, Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from itertools import groupby
 from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, TypeVar
@@ -15,16 +14,16 @@ from typing import TYPE_CHECKING, TypeVar
 from ringway.blocking.carrier import Carrier
 from ringway.blocking.consumer import Consumer
 from ringway.blocking.intake import Intake
-from ringway.blocking.message import How, Message, give_back, settle
+from ringway.blocking.message import Message, give_back, settle_all
 from ringway.blocking.pushed import Pushed
 from ringway.core import arguments, requests
 from ringway.core.arguments import Seconds, switch
 from ringway.core.deadline import Timeout
-from ringway.core.lease import Lease, Way
+from ringway.core.lease import Lease
 from ringway.core.replies import Browsed, Delivery, Page, Settled, State
 from ringway.core.requests import Request
 from ringway.core.routing import part_to_take_from
-from ringway.errors import NoSuchLease, NoSuchQueue, TooManyWaits
+from ringway.errors import NoSuchLease, TooManyWaits
 
 if TYPE_CHECKING:
     from ringway.pool.settings import Handler, Stop
@@ -163,8 +162,9 @@ class Source:
         """Calls ``handle`` with a :class:`ringway.Job` for each message, ``concurrency`` at a time.
 
         A plain function runs in threads, and an async one in an event loop. Its result and its
-        exceptions mean the same as in ``ringway work``. ``attempts`` replaces the queue's limit of
-        deliveries, and ``timeout`` is the time limit of an attempt; a job's own limits come first.
+        exceptions mean the same as in ``ringway work``. ``attempts`` limits the attempts of a job,
+        and ``timeout`` the time of each; a job's own limits come first. A ``deliveries_max`` that
+        was set for the queue is a ceiling.
 
         When the event ``stop`` is set, or without one at SIGTERM or SIGINT, no more jobs begin.
         This returns when the running ones have ended. After ``drain`` seconds they are cancelled.
@@ -206,29 +206,21 @@ class Source:
             cursor, is_more = page.cursor, page.cursor != 0
 
     def ack(self, messages: Iterable[Message]) -> Settled:
-        """Acknowledges messages with one request for each lease, and counts those that were too
-        late."""
-        return self._settle(messages, "ack", requests.ack)
+        """Acknowledges messages with one request for each lease.
+
+        :class:`ringway.LeaseLost` if :meth:`Message.ack` would raise that for any of them. The
+        other messages are still acknowledged, and the error's ``settled`` has the counts.
+        """
+        return settle_all(self._carrier, messages, "ack", requests.ack)
 
     def nack(self, messages: Iterable[Message], delay: Seconds | None = None) -> Settled:
-        """Returns messages to the queue with one request for each lease."""
-        return self._settle(messages, "nack", partial(requests.nack, delay=delay))
+        """Returns messages to the queue. It sends requests and raises as :meth:`ack` does."""
+        how = partial(requests.nack, delay=delay)
+        return settle_all(self._carrier, messages, "nack", how)
 
     def reject(self, messages: Iterable[Message]) -> Settled:
-        """Makes messages dead letters with one request for each lease."""
-        return self._settle(messages, "reject", requests.reject)
-
-    def _settle(self, messages: Iterable[Message], way: Way, how: How) -> Settled:
-        whole = Settled(0, 0, 0)
-        for _, of_one_lease in groupby(messages, lambda message: message.lease):
-            together = list(of_one_lease)
-            try:
-                whole += self._carrier.call(settle(together, way, how))
-                together[0].renew_lease()
-            except NoSuchQueue:  # The leases ended with their queue.
-                together[0].lease.end()
-                whole += Settled(0, 0, len(together))
-        return whole
+        """Makes messages dead letters. It sends requests and raises as :meth:`ack` does."""
+        return settle_all(self._carrier, messages, "reject", requests.reject)
 
     def _page(self, state: State, cursor: int, queue: int) -> Request[Page[Browsed]]:
         return requests.browse(queue, self.number, state, cursor)

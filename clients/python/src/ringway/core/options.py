@@ -19,6 +19,9 @@ Priorities = Literal["strict", "weighted"]
 SpreadOrder = Literal["relaxed", "per-key"]
 Level = Literal["memory", "written", "durable", "replicated"]
 
+DEDUP_IDS_SECONDS = 600
+"""For how long a queue without ``dedup`` remembers a deduplication id."""
+
 _WHEN_FULL: tuple[WhenFull, ...] = ("reject", "drop-oldest", "hold")
 _PRIORITIES: tuple[Priorities, ...] = ("strict", "weighted")
 _SPREAD_ORDERS: tuple[SpreadOrder, ...] = ("relaxed", "per-key")
@@ -59,9 +62,10 @@ class Options:
     backoff_max: float = 0
     """The limit of the back-off if it doubles with each delivery; 0 for a constant one."""
     dedup: float = 0
-    """The deduplication window, in which a repeated put is not stored again; 0 for none."""
+    """For how long a repeated put is not stored again. With 0, the queue remembers only
+    deduplication ids, for ten minutes."""
     dedup_max: int = 0
-    """Most messages in that window; 0 for 1,000,000."""
+    """The number of ids beyond which the oldest are forgotten early; 0 for no limit."""
     keep: float = 0
     """How long settled messages are kept for replay."""
     keep_messages: int = 0
@@ -85,6 +89,11 @@ class Options:
             value = getattr(self, name)
             value = field.default if value is None else _checked(name, value)
             object.__setattr__(self, name, value)
+
+    @property
+    def dedup_ids(self) -> float:
+        """For how long the queue remembers a deduplication id."""
+        return self.dedup or DEDUP_IDS_SECONDS
 
     def to_bytes(self) -> bytes:
         """The options in 96 bytes."""

@@ -10,6 +10,7 @@ from typing import Any
 
 from ringway.core import requests
 from ringway.core.deadline import Deadline
+from ringway.core.options import Options
 from ringway.core.parts import Parts
 from ringway.core.records import NewMessage
 from ringway.core.replies import Placed
@@ -21,7 +22,8 @@ STALE_SECONDS = 0.005
 
 
 class Question:
-    """``put`` stores the job in the queue with the id ``queue``."""
+    """``put`` stores the job in the queue with the id ``queue``. The job needs a deduplication id
+    of its own."""
 
     def __init__(
         self,
@@ -30,30 +32,39 @@ class Question:
         job: NewMessage,
         deadline: Deadline,
         parts: Parts,
-        *,
-        may_be_held: bool,
+        options: Options,
     ) -> None:
         self.key, self.queue, self.deadline, self.parts = key, queue, deadline, parts
-        self.may_be_held = may_be_held
+        self.may_be_held = options.when_full == "hold"
         """Whether the queue lets a put wait for room. The time to live only starts after that."""
         self.timer: Timer | None = None
         self.may_be_stored = False
         self.placed: Placed | None = None
         self.is_given_up = False
-        # A job may run twice anyway, and its caller gets one result.
-        self.put = requests.put(queue, [_record(job, deadline)], repeat_for=inf)
+        self._remembered_seconds = options.dedup_ids
+        self._forgotten = inf
+        """From when on the queue may not know the job of an earlier attempt."""
+        self.put = requests.put(queue, [_record(job, deadline)])
         body = partial(_body, self.put.body, monotonic(), queue, job, deadline)
         self.put.renew = lambda _: body()
-        self.put.unclaimed = self.removal if may_be_held else None
+        self.put.unclaimed = self.removal if self.may_be_held else None
 
     def done(self) -> bool:
         """Whether it has its result or its error."""
         return self.parts.end is not None
 
+    def begin_attempt(self) -> bool:
+        """Limits the repeats of ``put``. Returns False if it could store the job twice now."""
+        now = monotonic()
+        if not self.may_be_stored:
+            self._forgotten = now + self._remembered_seconds
+        self.put.repeat_for = self._forgotten - now
+        return now < self._forgotten
+
     def removal(self, placed: Placed) -> Request[Any] | None:
         """The request that removes a job whose caller has given up. A running job stays."""
-        is_own = self.is_given_up and placed.runs and not placed.duplicate
-        return requests.remove(self.queue, placed.sequence) if is_own else None
+        is_late = self.is_given_up and placed.runs
+        return requests.remove(self.queue, placed.sequence) if is_late else None
 
 
 def _body(first: bytes, made: float, queue: int, job: NewMessage, deadline: Deadline) -> bytes:

@@ -26,9 +26,13 @@ MESSAGE_BYTES_MAX = 16 << 20
 BATCH_BYTES_MAX = 1_048_560
 """Most bytes of the records of one put."""
 
+AFTER = "ringway-after-"
+"""Begins a deduplication id that names the outcome which its job may replace."""
+
 _RECORD = struct.Struct("<IHH")
 _KEY, _DELAY, _TTL, _PRIORITY, _DEDUP_ID, _HEADER, _TIME, _BLOB = range(1, 9)
 _TRAILER = "sqs:trailer"
+_KEEP_EARLIER = "ringway-keep-earlier"
 _ID_NAME = bytes([len(ID)]) + ID.encode()
 
 
@@ -107,7 +111,7 @@ class NewMessage:
         if self.tenant is not None:
             headers = _with(headers, TENANT, arguments.label(self.tenant, "tenant"))
         if self.keep_earlier:
-            headers = _with(headers, "ringway-keep-earlier", "1")
+            headers = _with(headers, _KEEP_EARLIER, "1")
         for name, value in headers:
             encoded = name.encode()
             if not 0 < len(encoded) < 256:
@@ -117,6 +121,24 @@ class NewMessage:
             yield _attribute(_TIME, struct.pack("<Q", arguments.moment(self.at, "at")))
         if self.blob is not None:
             yield _attribute(_BLOB, struct.pack("<QQ", *self.blob))
+
+
+def job_ids(records: Iterable[bytes]) -> set[str]:
+    """The ids of the encoded messages, except those that may be dropped for an earlier job."""
+    ids = set()
+    for record in records:
+        if record.find(_ID_NAME, _RECORD.size, _RECORD.size + _RECORD.unpack_from(record)[1]) > 0:
+            headers = dict(read_record(Fields(record)).headers)
+            if _KEEP_EARLIER not in headers and (id := text_of(headers.get(ID))):
+                ids.add(id)
+    return ids
+
+
+def is_remembered(dedup_id: Text | None) -> bool:
+    """Whether any queue remembers a deduplication id. That of a task needs ``dedup``."""
+    if dedup_id is None:
+        return False
+    return not arguments.text(dedup_id, "dedup_id").startswith(AFTER.encode())
 
 
 def plain_record(payload: bytes) -> bytes:

@@ -11,7 +11,7 @@ from ringway.core import figures
 from ringway.core.fields import Fields
 from ringway.core.options import Options, read_options
 from ringway.core.records import Record, read_record
-from ringway.errors import Fate, ProtocolBroken, PublishIncomplete
+from ringway.errors import Fate, MoveIncomplete, ProtocolBroken, PublishIncomplete
 
 T = TypeVar("T")
 Pause = Literal["nothing", "puts", "takes", "both"]
@@ -251,7 +251,7 @@ class Settled:
 
     @property
     def late(self) -> int:
-        """Messages that this is not known to have settled. Expect them to be delivered again."""
+        """Messages that this request has not settled, also those that were settled before."""
         return self.stale + self.unknown
 
     def missed(self, positions: set[int]) -> set[int]:
@@ -435,6 +435,18 @@ class Moved(NamedTuple):
     moved: int
     refused: int
     more: bool
+
+    def checked(self, allow_partial: bool) -> Moved:
+        """Raises unless the caller accepts this outcome."""
+        if allow_partial or not self.refused:
+            return self
+        error = MoveIncomplete(
+            f"{self.moved} messages have moved, and {self.refused} had to stay: see whether their"
+            " queue is full or paused, or has their ids, or pass allow_partial=True",
+            Fate.UNKNOWN if self.moved else Fate.REFUSED,
+        )
+        error.moved = self
+        raise error
 
 
 def read_stat(names: str, fields: Fields) -> list[dict[str, int]]:

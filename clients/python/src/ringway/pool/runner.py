@@ -18,6 +18,7 @@ from queue import SimpleQueue
 from typing import Any
 
 from ringway import hooks
+from ringway.core import held
 from ringway.core.job import Job, Terms
 from ringway.errors import InvalidArgument
 from ringway.pool import loops, outcomes
@@ -109,6 +110,7 @@ class Runner:
     def _call(self, run: Run) -> Outcome | None:
         """Returns None if the handler has returned an awaitable, which continues in the loop."""
         hooks.finisher.set(self._finish_from_thread)
+        _note_held(run)
         try:
             if databases.DJANGO in sys.modules:
                 result = databases.within_job(partial(self._handle, run.job))
@@ -139,6 +141,7 @@ class Runner:
             self._tell(self._returned, run, outcome)
 
     async def _await(self, run: Run, work: Callable[[], Any]) -> None:
+        _note_held(run)
         cancellable = partial(self._finish, run, work)
         try:
             if databases.DJANGO in sys.modules:
@@ -181,6 +184,10 @@ class Runner:
         if self._loop is None:
             raise RuntimeError("the pool has ended")
         return self._loop
+
+
+def _note_held(run: Run) -> None:
+    held.in_context.set(partial(held.of_job, run.job, run.identity[0]))
 
 
 async def _finished(work: Callable[[], Any]) -> Any:

@@ -40,7 +40,7 @@ def import_afresh(pool: socket.socket, program: Program) -> Worker:
     signals.protect()
     limits = program.task_limits and f',"task_attempts":{program.task_limits}'
     pool.sendall(f'{{"ready":true{limits}}}\n'.encode())
-    return Worker(pool, handle, program.pool_is_current, program.queue is not None)
+    return Worker(pool, handle, program.pool_is_current, program.queue)
 
 
 def import_once(pool: socket.socket, program: Program) -> Worker | None:
@@ -73,7 +73,7 @@ def import_once(pool: socket.socket, program: Program) -> Worker | None:
     if jobs is None:
         return None
     inherited.separate()
-    return Worker(jobs, handle, program.pool_is_current, program.queue is not None)
+    return Worker(jobs, handle, program.pool_is_current, program.queue)
 
 
 def main() -> None:

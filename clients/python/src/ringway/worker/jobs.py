@@ -14,8 +14,10 @@ import socket
 import struct
 import sys
 from _thread import RLock
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from ringway.core import held
 from ringway.core.job import Cancelled, Job, Postpone
 from ringway.worker import answers, databases, signals, streams
 from ringway.worker.program import Function
@@ -43,12 +45,13 @@ class Worker:
         jobs: socket.socket,
         handle: Function,
         pool_is_current: bool,
-        pool_postpones: bool = False,
+        queue: str | None = None,
     ) -> None:
         self._jobs = jobs
         self._handle = handle
         self._pool_is_current = pool_is_current
-        self._pool_postpones = pool_postpones
+        self._queue = queue
+        """The name of the queue. A pool that gives none cannot postpone jobs."""
         self._loop: Loop | None = None
         self._sending = RLock()  # a signal handler may report progress
         self._current: int | None = None
@@ -107,6 +110,7 @@ class Worker:
         uncommitted = None
         try:
             try:
+                held.in_process[:] = [partial(held.of_job, job, self._queue or "")]
                 signals.cancel = self._cancel
                 if databases.DJANGO in sys.modules:
                     databases.before_job(self._await)
@@ -115,6 +119,7 @@ class Worker:
                     result = self._await(result)
             finally:
                 signals.cancel = None
+                held.in_process.clear()
                 if databases.DJANGO in sys.modules and not self._is_child:
                     uncommitted = databases.after_job(self._await)
             if uncommitted:
@@ -125,7 +130,7 @@ class Worker:
                 raise
             if job.cancelled and not isinstance(error, Exception | SystemExit):
                 return self._answer(number, '"error":"it was cancelled"')
-            if self._pool_postpones and isinstance(postponed := answers.inner(error), Postpone):
+            if self._queue and isinstance(postponed := answers.inner(error), Postpone):
                 signals.renew()
                 return self._answer(number, f'"postpone":{postponed.delay}')
             more: dict[str, object] = {"error": job.error_text} if job.error_text else {}

@@ -1,0 +1,177 @@
+"""A worker that puts the job which it holds gets Conflict, on whichever connection it does so."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from pools import PATIENCE, Pool
+from server import PROGRAM, Proxy, serving
+
+import ringway
+from ringway import Client, Conflict, NewMessage, Queue
+
+OWN = NewMessage("job", id="own")
+
+
+@pytest.fixture
+def client(one_port: str) -> Iterator[Client]:
+    with ringway.connect(one_port) as client:
+        yield client
+
+
+@pytest.fixture
+def other(one_port: str) -> Iterator[Client]:
+    with ringway.connect(one_port) as client:
+        yield client
+
+
+@pytest.fixture
+def jobs(client: Client, name: str) -> Queue:
+    """A queue with the job. ``NAME.eu`` reaches only the queue ``NAME-next``."""
+    jobs = client.declare(name, lease=600)
+    jobs.bind(f"{name}.*/>")
+    client.declare(f"{name}-next").bind(f"{name}.*")
+    jobs.put_many([OWN])
+    return jobs
+
+
+def check(client: Client, name: str) -> None:
+    """Each way to repeat the job fails, and the other uses of its id succeed."""
+    jobs = client.open(name)
+    ways: list[Callable[[], Any]] = [
+        lambda: jobs.put("job", id="own"),
+        lambda: jobs.put("job", headers={"ringway-id": "own"}),
+        lambda: jobs.put_many(["new", OWN]),
+        lambda: client.publish(f"{name}.eu/new.paid", OWN),
+    ]
+    for way in ways:
+        with pytest.raises(Conflict, match="holds the job"):
+            way()
+    assert jobs.put("job", id="own", keep_earlier=True).duplicate
+    client.open(f"{name}-next").put_many([OWN])
+    assert client.publish(f"{name}.eu", OWN).stored == 1
+    assert jobs.stat()["puts"] == 1
+
+
+def test_a_handler_in_a_thread(client: Client, other: Client, jobs: Queue) -> None:
+    def handle(_: ringway.Job) -> None:
+        check(client, jobs.name)
+        check(other, jobs.name)
+
+    jobs.alter(track=600)
+    jobs.work(handle, attempts=1, idle=0.2)
+    jobs.job("own").result(PATIENCE)
+
+
+@pytest.mark.parametrize("is_blocking", [False, True])
+def test_an_async_handler(one_port: str, other: Client, jobs: Queue, is_blocking: bool) -> None:
+    async def handle(_: ringway.Job) -> None:
+        async with ringway.aio.connect(one_port) as own:
+            with pytest.raises(Conflict):
+                await (await own.open(jobs.name)).put_many([OWN])
+        await asyncio.to_thread(check, other, jobs.name)
+
+    async def work() -> None:
+        async with ringway.aio.connect(one_port) as worker:
+            await (await worker.open(jobs.name)).work(handle, attempts=1, idle=0.2)
+
+    jobs.alter(track=600)
+    jobs.work(handle, attempts=1, idle=0.2) if is_blocking else asyncio.run(work())
+    jobs.job("own").result(PATIENCE)
+
+
+def test_a_loop(client: Client, other: Client, jobs: Queue) -> None:
+    for message in jobs.consume():
+        check(client, jobs.name)
+        check(other, jobs.name)
+        with pytest.raises(Conflict):
+            message.transfer(jobs, OWN)
+        message.nack(600)
+        break
+    assert other.open(jobs.name).put_many([OWN]).duplicate, "the loop does not hold it any more"
+
+
+@pytest.mark.parametrize("is_pushed", [False, True])
+def test_a_message_counts_only_for_its_client(
+    client: Client, other: Client, jobs: Queue, is_pushed: bool
+) -> None:
+    message = next(jobs.subscribe()) if is_pushed else jobs.take()[0]
+    check(client, jobs.name)
+    assert other.open(jobs.name).put_many([OWN]).duplicate
+    message.ack()
+    assert not jobs.put_many([OWN]).duplicate
+
+
+def test_a_new_connection(proxy: Proxy, jobs: Queue) -> None:
+    with ringway.connect(proxy.address) as worker:
+        [message] = worker.open(jobs.name).take()
+        proxy.break_connections()
+        check(worker, jobs.name)
+        message.ack()
+
+
+def test_the_id_is_free_when_the_job_has_finished_in_its_own_group(
+    other: Client, jobs: Queue
+) -> None:
+    jobs.group("audit")
+    for message in other.open(jobs.name).open_group("audit").consume():
+        with pytest.raises(Conflict):
+            jobs.put_many([OWN])
+        jobs.take()[0].ack()
+        assert not jobs.put_many([OWN]).duplicate
+        message.ack()
+        break
+
+
+def test_a_user_who_cannot_list_bindings_knows_its_own(tmp_path: Path) -> None:
+    users = f"--users={tmp_path}/users.toml"
+    rights = ["--administer=*", "--put=*", "--take=*"]
+    token = subprocess.check_output([PROGRAM, "token", "create", "shop", users, *rights]).strip()
+    with serving(tmp_path, users) as address, ringway.connect(address, token=token) as client:
+        jobs = client.declare("jobs", lease=600)
+        jobs.bind("news")
+        jobs.put_many([OWN])
+        [message] = jobs.take()
+        with pytest.raises(Conflict):
+            client.publish("news", OWN)
+        message.ack()
+
+
+PROGRAM_THAT_REPEATS = """
+import os, ringway
+from concurrent.futures import ThreadPoolExecutor
+
+def outcome(call, *values):
+    try:
+        return type(call(*values)).__name__
+    except ringway.Conflict:
+        return "Conflict"
+
+def handle(job):
+    own, name = ringway.NewMessage(job.payload, id=job.id), job.payload.decode()
+    with ringway.connect() as client, ringway.connect(os.environ["ELSEWHERE"]) as elsewhere:
+        put = client.open(name).put_many
+        with ThreadPoolExecutor() as threads:
+            in_thread = threads.submit(outcome, put, own).result()
+        relayed = outcome(elsewhere.declare(name).put_many, own)
+        return f"{outcome(put, own)} {in_thread} {outcome(client.publish, name, own)} {relayed}"
+"""
+
+
+def test_a_worker_process(
+    client: Client, one_port: str, address: str, name: str, tmp_path: Path
+) -> None:
+    pool = Pool(client, one_port, name, tmp_path)
+    pool.queue.alter(track=600)
+    pool.queue.bind(name)
+    pool.queue.put(name, id="own")
+    pool.start(PROGRAM_THAT_REPEATS, ELSEWHERE=address)
+    try:
+        assert pool.queue.job("own").result(PATIENCE) == b"Conflict Conflict Conflict Placed"
+    finally:
+        pool.stop()
