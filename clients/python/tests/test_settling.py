@@ -324,3 +324,49 @@ def test_an_extension_behind_the_last_ack_is_no_loss(
         client.carrier.tell(client.carrier.engine.extend, message.lease)
         until(lambda: message.lease.lost)
     assert not message.lost and "a lease ended" not in caplog.text
+
+
+@pytest.mark.parametrize("deliveries_max", [1, 16])
+def test_a_busy_loop_fetches_with_its_acknowledgement(
+    client: ringway.Client, name: str, monkeypatch: pytest.MonkeyPatch, deliveries_max: int
+) -> None:
+    monkeypatch.setattr("ringway.blocking.intake.EARLY_SECONDS", 600)
+    monkeypatch.setattr("ringway.blocking.intake.ANSWER_SECONDS", 600)
+    jobs = client.declare(name, deliveries_max=deliveries_max, lease=600)
+    jobs.put_many(["job"] * 30)
+    for message in jobs.consume():
+        with message:
+            assert jobs.stat()["takes"] == message.sequence + 1
+        figures, is_early = jobs.stat(), message.sequence >= 8 and deliveries_max > 1
+        assert (figures["acks"], figures["leased"]) == (message.sequence + 1, is_early)
+        if message.sequence == 19:
+            break
+    assert deliveries(jobs, 10) == [(sequence, 1) for sequence in range(20, 30)]
+
+
+def test_a_busy_loop_that_pauses_keeps_no_message(client: ringway.Client, name: str) -> None:
+    jobs = client.declare(name, lease=600)
+    jobs.put_many(["job"] * 30)
+    seen = []
+    for message in jobs.consume(idle=0):
+        with message:
+            seen.append((message.sequence, message.deliveries))
+        until(lambda: jobs.stat()["leased"] == 0)
+    assert seen == [(sequence, 1) for sequence in range(30)]
+
+
+@pytest.mark.parametrize("cause", ["lease", "queue"])
+def test_a_busy_loop_raises_for_a_late_message(one_port: str, name: str, cause: str) -> None:
+    async def run() -> None:
+        async with ringway.aio.connect(one_port) as client:
+            jobs = await client.declare(name, lease=600)
+            await jobs.put_many(["job"] * 30)
+            with pytest.raises(LeaseLost) as late:
+                async for message in jobs.consume(idle=0):
+                    async with message:
+                        if message.sequence == 8:
+                            end = requests.nack(message.lease.queue, message.lease.id, [0])
+                            await (client.carrier.call(end) if cause == "lease" else jobs.delete())
+            assert (message.sequence, late.value.fate) == (8, Fate.REFUSED)
+
+    asyncio.run(run())

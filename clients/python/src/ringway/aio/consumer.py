@@ -46,6 +46,8 @@ class Consumer:
         if self._current is None:
             self._intake.give_back()
             raise StopAsyncIteration
+        if self._is_loop:
+            self._current.intake = ref(self._intake)
         if self._current.own_id:
             held.in_context.set(partial(_held, ref(self._current)))
         return self._current

@@ -11,7 +11,7 @@ from ringway.aio.carrier import Carrier
 from ringway.aio.source import Source
 from ringway.core import arguments, requests
 from ringway.core.deadline import Timeout
-from ringway.core.replies import GroupFigures
+from ringway.core.replies import Description, GroupFigures
 from ringway.core.requests import Request
 from ringway.core.setup import removing
 from ringway.errors import NoSuchGroup
@@ -106,9 +106,9 @@ class Group(Source):
         await group.declare(timeout)
         return group
 
-    async def wait_max(self, timeout: Timeout = None) -> float:
-        """The longest wait of a take, in seconds."""
-        return await self._queue.wait_max(timeout)
+    async def describe_once(self, timeout: Timeout = None) -> Description:
+        """The description of the group's queue, which is requested once."""
+        return await self._queue.describe_once(timeout)
 
     async def _do(
         self, op: int, start: int = 0, value: int = 0, *, timeout: Timeout = None

@@ -11,6 +11,7 @@ from math import inf
 from time import monotonic
 from traceback import format_exception, format_exception_only
 from typing import TYPE_CHECKING, Any, TypeVar
+from weakref import ref
 
 from ringway.aio.absence import Absence
 from ringway.aio.carrier import Carrier
@@ -41,6 +42,7 @@ from ringway.errors import (
 )
 
 if TYPE_CHECKING:
+    from ringway.aio.intake import Intake
     from ringway.aio.queue import Queue
 
 T = TypeVar("T")
@@ -80,6 +82,7 @@ class Message:
         "_position",
         "_record",
         "deliveries",
+        "intake",
         "is_blocked",
         "lease",
         "own_id",
@@ -97,6 +100,8 @@ class Message:
         """How often it was delivered, this time included."""
         self.is_blocked = False
         """Whether a Raft group without a majority has refused its result."""
+        self.intake: ref[Intake] | None = None
+        """That of the ``for`` loop which has handed it out."""
         self.own_id: str | None = None
         """Its id, unless the queue has chosen that."""
         if self._record.headers and (id := self._record.id) and not id.startswith("@"):
@@ -113,7 +118,10 @@ class Message:
         if self.settled:
             return
         if error is None and self.lease.may_be_acknowledged(self._position):
-            await self.ack()
+            if self.intake and (intake := self.intake()):
+                await intake.ack_and_fetch(self)
+            if not self.settled:
+                await self.ack()
         elif isinstance(error, Exception) and not self.is_blocked:
             try:
                 await self.fail(error)

@@ -637,10 +637,6 @@ class Queue(Source, Scheduled):
         await queue.find(timeout)
         return queue
 
-    async def wait_max(self, timeout: Timeout = None) -> float:
-        """The longest wait of a take, in seconds."""
-        return (await self.describe_once(timeout)).options.wait_max
-
     async def _put_jobs(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:
         """Puts records that may have the ids of jobs."""
         if self._carrier.engine.held or held.in_context.get() or held.in_process:

@@ -12,7 +12,7 @@ from ringway.blocking.carrier import Carrier
 from ringway.blocking.source import Source
 from ringway.core import arguments, requests
 from ringway.core.deadline import Timeout
-from ringway.core.replies import GroupFigures
+from ringway.core.replies import Description, GroupFigures
 from ringway.core.requests import Request
 from ringway.core.setup import removing
 from ringway.errors import NoSuchGroup
@@ -107,9 +107,9 @@ class Group(Source):
         group.declare(timeout)
         return group
 
-    def wait_max(self, timeout: Timeout = None) -> float:
-        """The longest wait of a take, in seconds."""
-        return self._queue.wait_max(timeout)
+    def describe_once(self, timeout: Timeout = None) -> Description:
+        """The description of the group's queue, which is requested once."""
+        return self._queue.describe_once(timeout)
 
     def _do(
         self, op: int, start: int = 0, value: int = 0, *, timeout: Timeout = None

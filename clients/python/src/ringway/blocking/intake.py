@@ -13,12 +13,22 @@ from typing import TYPE_CHECKING
 from ringway.blocking.absence import Absence
 from ringway.blocking.carrier import Carrier
 from ringway.blocking.message import Message, not_begun, settle, tell
-from ringway.core import settling
+from ringway.core import requests, settling
 from ringway.core.control import Limited
 from ringway.core.deadline import ANSWER_SECONDS
+from ringway.core.lease import Lease
+from ringway.core.replies import Settled
 from ringway.core.requests import Request
+from ringway.core.ticket import Callback, Waiter
 from ringway.engine import LIMITS_SECONDS, Engine
-from ringway.errors import DeadlineExceeded, Draining, NoSuchLease, RingwayError, Unreachable
+from ringway.errors import (
+    DeadlineExceeded,
+    Draining,
+    NoSuchLease,
+    Refused,
+    RingwayError,
+    Unreachable,
+)
 
 if TYPE_CHECKING:
     from ringway.blocking.source import Source
@@ -27,6 +37,11 @@ TAKE_SECONDS = 20.0
 """The longest wait of one take."""
 POLL_SECONDS = 0.1
 """The pause between takes from a queue that does not allow takes to wait."""
+EARLY_SECONDS = 0.02
+"""How long a message that has come with an acknowledgement waits for its loop."""
+EARLY_PAUSE, EARLY_PAUSE_MAX = 8, 4096
+"""The messages before a loop first fetches early, and the limit of their doubling. So a short loop
+or a queue without a backlog sends hardly any take in vain."""
 Takes = list[Request[list[Message]]]
 """The requests of one loop while it waits for its next message."""
 
@@ -58,6 +73,8 @@ class Intake:
         self._lease = lease
         self._idle = idle
         self._ahead: deque[Message] = deque()
+        self._may_fetch_early = False
+        self._early_pause = self._until_early = EARLY_PAUSE
 
     def __del__(self) -> None:
         if self._ahead:
@@ -74,10 +91,31 @@ class Intake:
                 if message.claim():
                     self.in_hand.add(message)
                     return message
+                self._pause_early_takes()
                 continue
             if not self._fetch(shift):
                 break
         return None
+
+    def ack_and_fetch(self, message: Message) -> None:
+        """May acknowledge a message, and fetch the next one in the same round trip. If the message
+        is not settled afterwards, :meth:`Message.ack` does that or says why it cannot."""
+        self._until_early -= 1
+        if self._until_early >= 0 or not self._may_fetch_early:
+            return
+        if self._ahead or self.shift.is_over or message not in self.in_hand:
+            return
+        ack, take = settle([message], "ack", requests.ack), self._take([], 0, message.lease.queue)
+        begin = partial(_start_both, self._carrier.engine, ack, take)
+        if messages := self._carrier.wait(begin, lambda _: None):
+            self._ahead.extend(messages)
+        else:
+            self._pause_early_takes()
+
+    def _pause_early_takes(self) -> None:
+        if self._until_early < -EARLY_PAUSE:  # they have paid for a while
+            self._early_pause = EARLY_PAUSE
+        self._early_pause = self._until_early = min(2 * self._early_pause, EARLY_PAUSE_MAX)
 
     def stop(self) -> None:
         """Ends the loops, also later ones, and the takes that wait."""
@@ -178,7 +216,10 @@ class Intake:
                     queue = self.source.confirm(ANSWER_SECONDS)
                     ask = partial(self._carrier.engine.ask_limits, queue, self._limits, None)
                     self._carrier.wait(ask, lambda _: None)
-                return self.source.wait_max(ANSWER_SECONDS)
+                options = (self.source.describe_once(ANSWER_SECONDS)).options
+                # A process that is killed uses a delivery of each message that it has fetched.
+                self._may_fetch_early = self._prefetch == 1 and options.deliveries_max != 1
+                return options.wait_max
             except (DeadlineExceeded, Unreachable):
                 if monotonic() >= end:
                     raise
@@ -201,3 +242,32 @@ def _keep(engine: Engine, messages: list[Message]) -> list[Message]:
         engine.fetched.add(messages[0].lease)
         engine.keep(messages[0].lease)
     return messages
+
+
+def _start_both(
+    engine: Engine, ack: Request[Settled], take: Request[list[Message]], waiter: Waiter
+) -> None:
+    """Answers with the messages of the take when both requests have ended. The next take reports
+    a lasting error of this one."""
+    unanswered, fetched = [ack, take], list[Message]()
+
+    def ended(reply: object) -> None:
+        unanswered.pop()
+        if isinstance(reply, list) and reply:
+            fetched.extend(reply)
+            engine.loop.call_later(EARLY_SECONDS, _return_unread, engine, reply[0].lease)
+        if not unanswered and not waiter.done():
+            waiter.set_result(fetched)
+
+    def not_acknowledged(error: Exception) -> None:
+        if not isinstance(error, Refused) and not waiter.done():
+            waiter.set_exception(error)  # another attempt would wait for as long again
+        ended(error)
+
+    engine.start(ack, None, Callback(ended, not_acknowledged))
+    engine.start(take, ANSWER_SECONDS, Callback(ended, ended))
+
+
+def _return_unread(engine: Engine, lease: Lease) -> None:
+    for request in settling.unread([lease]):
+        engine.start(request, inf, Callback())

@@ -638,10 +638,6 @@ class Queue(Source, Scheduled):
         queue.find(timeout)
         return queue
 
-    def wait_max(self, timeout: Timeout = None) -> float:
-        """The longest wait of a take, in seconds."""
-        return (self.describe_once(timeout)).options.wait_max
-
     def _put_jobs(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:
         """Puts records that may have the ids of jobs."""
         if self._carrier.engine.held or held.in_context.get() or held.in_process:

@@ -20,7 +20,7 @@ from ringway.core import arguments, requests
 from ringway.core.arguments import Seconds, switch
 from ringway.core.deadline import Timeout
 from ringway.core.lease import Lease
-from ringway.core.replies import Browsed, Delivery, Page, Settled, State
+from ringway.core.replies import Browsed, Delivery, Description, Page, Settled, State
 from ringway.core.requests import Request
 from ringway.core.routing import part_to_take_from
 from ringway.errors import NoSuchLease, TooManyWaits
@@ -58,8 +58,8 @@ class Source:
         """Like :meth:`confirm`, and also returns the number of the queue's parts."""
         return self.ask(_found, timeout)
 
-    def wait_max(self, timeout: Timeout = None) -> float:
-        """The longest wait of a take, in seconds."""
+    def describe_once(self, timeout: Timeout = None) -> Description:
+        """The description of the queue, which is requested once."""
         raise NotImplementedError
 
     def opened_anew(self, timeout: Timeout = None) -> Source:
