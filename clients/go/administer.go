@@ -69,11 +69,7 @@ const (
 
 // Pause stops puts, takes or both. It replaces an earlier pause.
 func (q *Queue) Pause(ctx context.Context, what Paused) error {
-	fields := wire.Body{uint8(what)}.Zeros(7)
-	_, err := q.do(ctx, request{kind: wire.Pause, tail: fields})
-	if err == nil {
-		q.keep(extra{extraPause, q.name}, fields, what != 0)
-	}
+	_, err := q.do(ctx, request{kind: wire.Pause, tail: wire.Body{uint8(what)}.Zeros(7)})
 	return err
 }
 
@@ -88,7 +84,7 @@ func (q *Queue) Purge(ctx context.Context) (uint64, error) {
 // Delete deletes the queue, and returns the number of messages that it had.
 func (q *Queue) Delete(ctx context.Context) (uint64, error) {
 	dropped, err := parseNumber(q.do(ctx, request{kind: wire.Delete, once: true}))
-	if err == nil {
+	if mayBeRemoved(err) {
 		q.remember(func(r *recipe) { *r = recipe{} })
 	}
 	return dropped, err
@@ -111,7 +107,8 @@ func (q *Queue) Remove(ctx context.Context, sequences ...uint64) (removed int, e
 }
 
 // Redrive returns the dead letters of the queue to it. It returns how many have moved, and how many
-// stay because the queue has refused them. The server continues if the context ends.
+// stay because the queue has refused them. If any stay, the error is [ErrMoveRefused]. The server
+// continues if the context ends.
 func (q *Queue) Redrive(ctx context.Context) (moved, refused uint64, err error) {
 	move := object{"id": randomName(), "dead_letters": true, "redrive": true}
 	move["wait_ms"] = millis(sleepMax)
@@ -123,6 +120,10 @@ func (q *Queue) Redrive(ctx context.Context) (moved, refused uint64, err error) 
 		err := q.doJSON(ctx, request{kind: wire.Control, class: classSleep}, "move", move, &answer)
 		if err == nil && answer.State != "running" && answer.State != "completed" {
 			err = fmt.Errorf("ringway: the redrive has ended in the state %q", answer.State)
+		}
+		if err == nil && answer.State == "completed" && answer.Refused > 0 {
+			err = fmt.Errorf("%w: %d have moved, and %d have not: see whether the queue is full "+
+				"or paused, or has their ids", ErrMoveRefused, answer.Moved, answer.Refused)
 		}
 		if err != nil || answer.State == "completed" {
 			return answer.Moved, answer.Refused, err

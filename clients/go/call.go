@@ -31,7 +31,8 @@ func (e *JobFailedError) Error() string { return "ringway: the job has failed: "
 // run to their end, and no other step begins. An instance of [Workflow.Start] outlives its caller.
 //
 // A call whose [DedupID] is a repeat fails with [ErrConflict]. If a restart has lost the job, the
-// error matches [ErrOutcomeUnknown] and [ErrNoSuchQueue].
+// error matches [ErrOutcomeUnknown] and [ErrNoSuchQueue]. A lost reply to the put is handled as in
+// [Queue.Put], so it never stores the job twice.
 func (q *Queue) Call(ctx context.Context, payload []byte, options ...PutOption) ([]byte, error) {
 	return q.CallWithProgress(ctx, payload, nil, options...)
 }

@@ -21,6 +21,7 @@ type Client struct {
 	view atomic.Pointer[view]
 	// checkConnection wakes [Client.stayConnected].
 	checkConnection chan struct{}
+	held            heldJobs
 
 	mu sync.Mutex
 	// conns has all connections that run, also those of earlier views and of subscriptions.

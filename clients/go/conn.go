@@ -45,6 +45,8 @@ type request struct {
 	partition uint64
 	// once forbids a repeat if the server may have got the request.
 	once bool
+	// isDoubted is set by [Client.do] if the server may have got a copy whose reply was lost.
+	isDoubted bool
 	// abandoned gets a successful reply whose caller has stopped waiting. It must not block.
 	abandoned func(body []byte)
 	// ended is called once by [conn.roundTrip] when the server has answered or never will, even if

@@ -11,6 +11,10 @@ import (
 
 // Delivery is a batch of messages under one lease. Its methods name messages by their index in
 // Messages, and can be called concurrently.
+//
+// A method that settles messages fails with a [LateError] if the lease of any of them has ended.
+// So does the acknowledgement of a message that the program has given back or rejected. Repeating
+// an acknowledgement, a nack or a rejection succeeds.
 type Delivery struct {
 	Messages []Record
 	// Lease is how long the lease lasts, from when the server sent the messages.
@@ -29,15 +33,15 @@ type Delivery struct {
 	pushed time.Time
 	// mayBeLost is true if its pool was silent for so long that another one may have it by now.
 	mayBeLost bool
+	// ledger is nil unless the program has received the delivery.
+	ledger *ledger
 }
 
-// Settlement counts the messages that a request has named. A request without an error may still
-// have settled none of them.
+// Settlement counts the messages that a request has named. It is also valid with a [LateError].
 type Settlement struct {
 	// Settled messages were changed by this request.
 	Settled int
 	// Stale messages were settled before, or their lease has ended and they may be delivered again.
-	// The first case includes a request that the client has repeated after a lost reply.
 	Stale int
 	// Unknown messages have a lease that the server does not know.
 	Unknown int
@@ -84,26 +88,29 @@ func parseDelivery(q *Queue, queueID uint64, body []byte) (*Delivery, error) {
 	return d, nil
 }
 
-// AckAll acknowledges all messages of the delivery.
+// AckAll acknowledges all messages of the delivery that the program has not settled.
 func (d *Delivery) AckAll(ctx context.Context) (Settlement, error) {
 	if d.isRecycled {
 		return Settlement{}, errRecycled
 	}
-	if len(d.Messages) == 0 {
+	if d.count() == 0 {
 		return Settlement{}, nil
 	}
-	return d.settle(ctx, wire.Ack, d.fields(delayBackoff, []span{{0, len(d.Messages)}}))
+	all := []span{{0, d.count()}}
+	return d.ledger.settle(attempt{wayAck, all, true}, func() (verdicts, error) {
+		return d.send(ctx, wire.Ack, d.fields(delayBackoff, all))
+	})
 }
 
 // Ack says that messages are done.
 func (d *Delivery) Ack(ctx context.Context, indices ...int) (Settlement, error) {
-	return d.settleEach(ctx, wire.Ack, delayBackoff, indices)
+	return d.settleEach(ctx, wayAck, delayBackoff, indices)
 }
 
 // Nack gives messages back. They are delivered again after the queue's back-off, unless they have
 // reached its limit of deliveries.
 func (d *Delivery) Nack(ctx context.Context, indices ...int) (Settlement, error) {
-	return d.settleEach(ctx, wire.Nack, delayBackoff, indices)
+	return d.settleEach(ctx, wayNack, delayBackoff, indices)
 }
 
 // NackAfter is like [Delivery.Nack] with a delay of up to 49.7 days instead of the back-off.
@@ -113,12 +120,12 @@ func (d *Delivery) NackAfter(
 	if err := checkDelay(delay); err != nil {
 		return Settlement{}, err
 	}
-	return d.settleEach(ctx, wire.Nack, max(millis32(delay), 1), indices)
+	return d.settleEach(ctx, wayNack, max(millis32(delay), 1), indices)
 }
 
 // Reject makes dead letters of messages at once.
 func (d *Delivery) Reject(ctx context.Context, indices ...int) (Settlement, error) {
-	return d.settleEach(ctx, wire.Nack, delayNever, indices)
+	return d.settleEach(ctx, wayReject, delayNever, indices)
 }
 
 // Finish ends a job as [Queue.Work] does after its handler. Without a failure, the result goes to
@@ -133,7 +140,9 @@ func (d *Delivery) Finish(
 	if err := checkVerdict(failure); err != nil {
 		return Settlement{}, err
 	}
-	return d.finish(ctx, index, newOutcome(result, failure))
+	o := newOutcome(result, failure)
+	return d.ledger.settle(attempt{way: o.way(), spans: []span{{index, 1}}},
+		func() (verdicts, error) { return d.finish(ctx, index, o) })
 }
 
 // Extend lets the lease end after this time from now; 0 stands for the queue's time. It returns how
@@ -143,7 +152,11 @@ func (d *Delivery) Extend(ctx context.Context, lease time.Duration) (unsettled i
 		return 0, err
 	}
 	fields := wire.NewBody(d.queueID).U64(d.lease).U32(millis32(lease)).U32(0)
+	began := time.Now()
 	numbers, err := parseNumber(d.queue.client.do(ctx, d.request(wire.Extend, fields)))
+	if d.ledger != nil {
+		d.ledger.renew(began, time.Duration(uint32(numbers))*time.Millisecond)
+	}
 	if refusedWith(err, ErrNoSuchQueue) {
 		err = refusal(ErrNoSuchLease, "the queue of the lease is gone")
 	}
@@ -152,7 +165,8 @@ func (d *Delivery) Extend(ctx context.Context, lease time.Duration) (unsettled i
 
 // Transfer acknowledges messages and puts their results into a queue. If one shard has both queues,
 // both happens or neither, and the error is [ErrStale] if the lease has ended. Otherwise the put
-// comes first, so the results can be stored twice.
+// comes first. If the lease has ended then, the results are stored, and the [LateError] matches
+// [ErrOutcomeUnknown].
 func (d *Delivery) Transfer(
 	ctx context.Context, indices []int, to *Queue, results ...Message,
 ) (Settlement, error) {
@@ -160,22 +174,42 @@ func (d *Delivery) Transfer(
 	if err != nil {
 		return Settlement{}, err
 	}
+	if len(spans) == 0 {
+		return Settlement{}, refusal(ErrInvalidOption, "a transfer names at least one message")
+	}
+	transfer := attempt{way: wayResult, spans: spans}
+	var isStored bool
+	settlement, err := d.ledger.settle(transfer, func() (verdicts, error) {
+		answer, err := d.transfer(ctx, spans, to, results)
+		isStored = err == nil
+		return answer, err
+	})
+	if late, isLate := err.(*LateError); isLate && isStored {
+		late.isDoubtful = true
+	}
+	return settlement, err
+}
+
+func (d *Delivery) transfer(
+	ctx context.Context, spans []span, to *Queue, results []Message,
+) (verdicts, error) {
 	ack := d.fields(delayBackoff, spans)
-	return with(ctx, to, func(found *foundQueue) (Settlement, error) {
+	return with(ctx, to, func(found *foundQueue) (verdicts, error) {
 		var batch records
 		if err := to.encode(ctx, &batch, results); err != nil {
-			return Settlement{}, err
+			return verdicts{}, err
 		}
 		fields := append(wire.Body{}.U32(uint32(len(ack))).U32(0), ack...)
 		r := d.request(wire.Transfer, fields.U64(found.id).U32(uint32(batch.count)).U32(0))
 		r.tail, r.once = batch.bytes, true
-		return parseSettlement(d.queue.client.do(ctx, r))
+		body, err := d.queue.client.do(ctx, r)
+		return parseVerdicts(r, body, err)
 	})
 }
 
 // release returns messages to the queue, so that this delivery does not count.
-func (d *Delivery) release(ctx context.Context, first, count int) (Settlement, error) {
-	return d.settle(ctx, wire.Finish, outcome{kind: outcomeNotBegun}.fields(d, span{first, count}))
+func (d *Delivery) release(ctx context.Context, first, count int) (verdicts, error) {
+	return d.send(ctx, wire.Finish, outcome{kind: outcomeNotBegun}.fields(d, span{first, count}))
 }
 
 // abandon gives up a delivery whose payloads could not be loaded. If the server is the cause, the
@@ -212,22 +246,36 @@ func (d *Delivery) checkIndex(index int) error {
 	if d.isRecycled {
 		return errRecycled
 	}
-	if index < 0 || index >= len(d.Messages) {
+	if index < 0 || index >= d.count() {
 		return refusal(ErrInvalidOption, "the delivery has %d messages, and none with the index %d",
-			len(d.Messages), index)
+			d.count(), index)
 	}
 	return nil
 }
 
+// count returns the number of messages that the program can name. It may have changed Messages.
+func (d *Delivery) count() int {
+	if d.ledger == nil {
+		return 0
+	}
+	return min(len(d.Messages), len(d.ledger.standings))
+}
+
 // settleEach needs one request, since 4,096 messages have at most 2,048 separate ranges.
 func (d *Delivery) settleEach(
-	ctx context.Context, kind wire.Kind, delay uint32, indices []int,
+	ctx context.Context, how way, delay uint32, indices []int,
 ) (Settlement, error) {
 	spans, err := d.spans(indices)
 	if err != nil || len(spans) == 0 {
 		return Settlement{}, err
 	}
-	return d.settle(ctx, kind, d.fields(delay, spans))
+	kind := wire.Nack
+	if how == wayAck {
+		kind = wire.Ack
+	}
+	return d.ledger.settle(attempt{way: how, spans: spans}, func() (verdicts, error) {
+		return d.send(ctx, kind, d.fields(delay, spans))
+	})
 }
 
 func (d *Delivery) fields(delay uint32, spans []span) wire.Body {
@@ -238,29 +286,41 @@ func (d *Delivery) fields(delay uint32, spans []span) wire.Body {
 	return fields
 }
 
-func (d *Delivery) settle(ctx context.Context, kind wire.Kind, body []byte) (Settlement, error) {
-	body, err := d.queue.client.do(ctx, d.request(kind, body))
+var errQueueGone = refusal(ErrNoSuchQueue, "the queue of the delivery is gone")
+
+// send sends an ack, a nack or a finish. A late message is no error here.
+func (d *Delivery) send(ctx context.Context, kind wire.Kind, fields []byte) (verdicts, error) {
+	r := d.request(kind, fields)
+	body, err := d.queue.client.do(ctx, r)
+	return parseVerdicts(r, body, asGone(err))
+}
+
+func asGone(err error) error {
 	if refusedWith(err, ErrNoSuchQueue) {
-		err = refusal(ErrNoSuchQueue, "the queue %q of the delivery is gone", d.queue.name)
+		return errQueueGone
 	}
-	return parseSettlement(body, err)
+	return err
 }
 
 func (d *Delivery) request(kind wire.Kind, body []byte) *request {
 	return &request{kind: kind, body: body, partition: wire.PartitionOf(d.lease)}
 }
 
-// control sends a request of job control about a message of the delivery.
-func (d *Delivery) control(ctx context.Context, field string, value object, answer any) error {
+// control sends a request of job control about a message of the delivery. It returns true if the
+// server may have got a copy whose reply was lost.
+func (d *Delivery) control(
+	ctx context.Context, field string, value object, answer any,
+) (isRepeat bool, err error) {
 	value["lease"] = d.lease
 	r := d.request(wire.Control, wire.NewBody(d.queueID))
-	return d.queue.client.doJSON(ctx, r, field, value, answer)
+	err = d.queue.client.doJSON(ctx, r, field, value, answer)
+	return r.isDoubted, asGone(err)
 }
 
-func parseSettlement(body []byte, err error) (Settlement, error) {
-	if err != nil {
-		return Settlement{}, err
+func parseVerdicts(r *request, body []byte, err error) (verdicts, error) {
+	answer := verdicts{isRepeat: r.isDoubted}
+	if err == nil {
+		answer.Settled, err = wire.ParseSettled(body)
 	}
-	r := wire.NewReader(body)
-	return Settlement{int(r.U32()), int(r.U32()), int(r.U32())}, r.Err()
+	return answer, err
 }

@@ -18,5 +18,6 @@
 //
 // Use [errors.Is] with a [Code] such as [ErrQueueFull], with [ErrUnavailable] or [ErrClosed], or
 // with the error of the context. A request that has failed had no effect, unless it is harmless to
-// repeat or its error also matches [ErrOutcomeUnknown].
+// repeat or its error also matches [ErrOutcomeUnknown]. With a [LateError], [ErrPublishRefused] and
+// [ErrMoveRefused], the counts say which part of the work was done.
 package ringway

@@ -26,6 +26,9 @@ var (
 	// ErrPublishRefused says that bound queues have refused a publish, for example because they are
 	// full. The other ones have stored it, and would store a repeat again.
 	ErrPublishRefused = errors.New("ringway: bound queues have refused the publish")
+	// ErrMoveRefused says that dead letters of a redrive had to stay, for example because their
+	// queue is full. The other ones have moved.
+	ErrMoveRefused = errors.New("ringway: messages had to stay where they were")
 	// ErrProtocol says that the peer is no Ringway server, or has broken the protocol.
 	ErrProtocol = wire.ErrMalformed
 )

@@ -76,3 +76,10 @@ func (c *Client) IsDirect() bool {
 
 // IsClosed reports whether a channel is closed.
 var IsClosed = isClosed
+
+// HeldIDs returns the number of ids that the client keeps for the jobs of its deliveries.
+func (c *Client) HeldIDs() int {
+	c.held.mu.Lock()
+	defer c.held.mu.Unlock()
+	return len(c.held.byID)
+}

@@ -83,7 +83,7 @@ func parseAsEach(t *testing.T, body []byte) {
 	if settled, err := wire.ParseSettled(body); err == nil {
 		settled.Has(1)
 	}
-	parseSettlement(body, nil)
+	parseVerdicts(&request{}, body, nil)
 	var messages []Record
 	if d, err := parseDelivery(nil, 1, body); err == nil {
 		messages = d.Messages

@@ -56,7 +56,7 @@ type member struct {
 }
 
 // batchKind separates messages that would keep each other from being repeated.
-type batchKind struct{ choosesPart, hasDedupID bool }
+type batchKind struct{ choosesPart, isKnownByID bool }
 
 // gather puts a message together with those of other callers.
 func (q *Queue) gather(ctx context.Context, m *Message) (Receipt, error) {
@@ -64,16 +64,16 @@ func (q *Queue) gather(ctx context.Context, m *Message) (Receipt, error) {
 		return Receipt{}, err
 	}
 	found, err := q.find(ctx, nil)
+	if err == nil && m.hasJobID {
+		err = q.checkHeld(ctx, m)
+	}
 	if err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
 		return Receipt{}, err
 	}
-	var kind batchKind
-	if found.choosesPart(m.traits) {
-		kind = batchKind{true, m.traits&hasDedupID != 0}
-	}
+	kind := batchKind{found.choosesPart(m.traits), !found.numbers(m.traits) && m.traits.isKnown()}
 	b, index, needsSender := q.gatherer.join(q.client.ctx, kind, m)
 	if needsSender && !q.client.spawn(q.sendGathered) {
 		q.sendGathered() // fails all batches, since the client is closed

@@ -66,7 +66,7 @@ func (q *Queue) DeleteGroup(ctx context.Context, name string) error {
 	}
 	fields := groupSettings{}.fields(groupDelete, name)
 	_, err := q.do(ctx, request{kind: wire.Group, tail: fields, once: true})
-	if err == nil {
+	if mayBeRemoved(err) {
 		q.keep(extra{extraGroup, name}, nil, false)
 		// A restored queue begins with this group, which would keep all of its messages.
 		q.keep(extra{extraDeletedGroup, name}, fields, name == "default")
@@ -124,7 +124,7 @@ func (q *Queue) Bind(ctx context.Context, pattern string) (bool, error) {
 // Unbind removes a binding. It returns false if there was none.
 func (q *Queue) Unbind(ctx context.Context, pattern string) (bool, error) {
 	changed, err := parseNumber(q.do(ctx, request{kind: wire.Unbind, tail: []byte(pattern)}))
-	if err == nil {
+	if mayBeRemoved(err) {
 		q.keep(extra{extraBinding, pattern}, nil, false)
 	}
 	return changed != 0, err
@@ -161,6 +161,9 @@ func (c *Client) Publish(ctx context.Context, name string, messages ...Message) 
 		if err := batch.add(&messages[i], blob{}); err != nil {
 			return Published{}, aboutMessage(err, i, messages)
 		}
+	}
+	if err := c.checkHeld(ctx, name, messages); err != nil {
+		return Published{}, err
 	}
 	fields := wire.Body{}.U32(uint32(len(name))).U32(uint32(batch.count)).Text(name)
 	publish := request{kind: wire.Publish, body: fields, tail: batch.bytes}

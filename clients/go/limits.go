@@ -19,6 +19,7 @@ const (
 	sleepsMax              = 2048 // requests with wait_ms on one connection
 	greetingBytesMax       = 256 << 10
 	resultBytesMax         = 1_000_000
+	dedupIDsTime           = 10 * time.Minute // for which a queue without dedup remembers an id
 )
 
 // The limits of connections.
@@ -116,6 +117,9 @@ const (
 	loadedBytesMax = 64 << 20
 	// One request of a wait for a job, a workflow or a move. A cancelled one stays that long.
 	sleepMax = 10 * time.Second
+
+	// The client looks for settled jobs among its held ones after at least so many new ones.
+	settledJobsMax = 1024
 
 	replyQueueIdle  = 5 * time.Minute
 	replyCredit     = 1024

@@ -321,6 +321,12 @@ func (n *network) each(visit func(*socket)) {
 // deafen loses all further replies on the connections that exist.
 func (n *network) deafen() { n.each(func(s *socket) { s.deaf.Store(true) }) }
 
+// stall loses all further replies, and refuses the connections that would have them.
+func (n *network) stall() {
+	n.down.Store(true)
+	n.deafen()
+}
+
 // mute loses all further requests on the connections that exist.
 func (n *network) mute() { n.each(func(s *socket) { s.mute.Store(true) }) }
 

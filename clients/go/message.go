@@ -21,6 +21,7 @@ const (
 	headerCorrelation = "ringway-correlation"
 	headerParts       = "ringway-parts"
 	headerPart        = "ringway-part"
+	headerKeepEarlier = "ringway-keep-earlier"
 	headerTrailer     = "sqs:trailer"
 )
 
@@ -31,17 +32,23 @@ type Message struct {
 
 	attributes []byte
 	traits     traits
+	hasJobID   bool
 	err        error
 }
 
-// traits has the attributes that choose the part of a spread queue.
+// traits has the attributes that choose the part of a spread queue, or allow a repeat.
 type traits uint8
 
 const (
 	hasKey traits = 1 << iota
 	hasSession
 	hasDedupID
+	// namesOutcome is true for a deduplication id that only a queue with [QueueDedup] remembers.
+	namesOutcome
 )
+
+// isKnown returns true if any queue recognizes a repeat of the message.
+func (its traits) isKnown() bool { return its&(hasDedupID|namesOutcome) == hasDedupID }
 
 // PutOption gives a message an attribute. An empty text or a zero leaves the attribute out. A
 // message has each attribute at most once, except for headers, and 4 KiB of them together.
@@ -63,9 +70,14 @@ func NewMessage(payload []byte, options ...PutOption) Message {
 func Key(key string) PutOption { return func(m *Message) { m.text(wire.TagKey, key, hasKey) } }
 
 // DedupID identifies a message, so that the queue stores it once within ten minutes, or within its
-// [QueueDedup]. Another message with this id fails with [ErrConflict].
+// [QueueDedup]. The client repeats such a put after a lost reply. Another message with this id
+// fails with [ErrConflict].
 func DedupID(id string) PutOption {
-	return func(m *Message) { m.text(wire.TagDedupID, id, hasDedupID) }
+	its := hasDedupID
+	if strings.HasPrefix(id, "ringway-after-") {
+		its |= namesOutcome
+	}
+	return func(m *Message) { m.text(wire.TagDedupID, id, its) }
 }
 
 // Priority lets a message go before those with a lower one. It ranges from 0 to 7.
@@ -109,10 +121,11 @@ func Header(name, value string) PutOption { return func(m *Message) { m.header(n
 
 // KeepEarlier lets the put drop a message whose [JobID] or [DedupID] is known, in place of failing
 // with [ErrConflict].
-func KeepEarlier() PutOption { return label("ringway-keep-earlier", "1") }
+func KeepEarlier() PutOption { return label(headerKeepEarlier, "1") }
 
 // JobID names a job. While the job is unfinished, a repeat stores nothing. A put with another
-// payload, key or headers fails with [ErrConflict], and so does one from the job's worker.
+// payload, key or headers fails with [ErrConflict]. So does a put, publish or transfer with the
+// context of the job's [Handler], or through the client whose [Delivery] has the job.
 // Only the ids that the server assigns begin with "@".
 func JobID(id string) PutOption {
 	if strings.HasPrefix(id, "@") {
@@ -175,6 +188,7 @@ func (m *Message) header(name, value string) {
 	if name == headerSession {
 		m.traits |= hasSession
 	}
+	m.hasJobID = m.hasJobID || name == headerID
 	attribute := wire.Body(m.attributes).Attribute(wire.TagHeader, length)
 	m.attributes = attribute.U8(uint8(len(name))).Text(name).Text(value)
 }
@@ -217,7 +231,7 @@ type records struct {
 	count int
 	// traits are those that any message has.
 	traits traits
-	// anonymous is true if a message has no deduplication id.
+	// anonymous is true if a message has no deduplication id that any queue remembers.
 	anonymous bool
 }
 
@@ -241,5 +255,5 @@ func (r *records) add(m *Message, long blob) error {
 func (r *records) note(its traits) {
 	r.count++
 	r.traits |= its
-	r.anonymous = r.anonymous || its&hasDedupID == 0
+	r.anonymous = r.anonymous || !its.isKnown()
 }

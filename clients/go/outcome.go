@@ -129,6 +129,16 @@ func (o outcome) isFinal() bool {
 	return o.kind == outcomeDone || o.kind == outcomeFailed && o.delayMS == delayNever
 }
 
+func (o outcome) way() way {
+	switch {
+	case o.kind == outcomeDone:
+		return wayResult
+	case o.kind == outcomePostponed:
+		return wayNack
+	}
+	return wayFail
+}
+
 // fields returns the body of a finish.
 func (o outcome) fields(d *Delivery, messages span) []byte {
 	fields := wire.NewBody(d.queueID).U64(d.lease).U32(uint32(messages.first)).
@@ -136,36 +146,41 @@ func (o outcome) fields(d *Delivery, messages span) []byte {
 	return append(fields.U32(uint32(len(o.text))), o.text...).Text(o.traceback)
 }
 
-func (d *Delivery) finish(ctx context.Context, index int, o outcome) (Settlement, error) {
+func (d *Delivery) finish(ctx context.Context, index int, o outcome) (verdicts, error) {
 	if o.kind == outcomeProgress {
 		if err := checkLength("a message about the progress", o.text); err != nil {
-			return Settlement{}, err
+			return verdicts{}, err
 		}
 	}
 	if len(o.text) > resultBytesMax {
-		return Settlement{}, refusal(ErrTooLarge, "the result has %d bytes, and may have %d for a "+
+		return verdicts{}, refusal(ErrTooLarge, "the result has %d bytes, and may have %d for a "+
 			"call and %d otherwise", len(o.text), resultBytesMax, payloadBytesMax)
 	}
+	var answer verdicts
+	var err error
 	if o.isRefusal {
 		var passed string
-		switch err := d.control(ctx, "refuse", object{"index": index}, &passed); {
+		answer.isRepeat, err = d.control(ctx, "refuse", object{"index": index}, &passed)
+		switch {
 		case refusedWith(err, ErrUnsupported, ErrInvalidOption): // an older server lets it fail
 		case err != nil:
-			return Settlement{}, err
+			return answer, err
 		case passed == "returned":
-			return Settlement{Settled: 1}, nil
+			answer.Count = 1
+			return answer, nil
 		}
 	}
 	if o.kind != outcomePostponed {
-		return d.settle(ctx, wire.Finish, o.fields(d, span{index, 1}))
+		finished, err := d.send(ctx, wire.Finish, o.fields(d, span{index, 1}))
+		finished.isRepeat = finished.isRepeat || answer.isRepeat
+		return finished, err
 	}
 	var leased bool
-	err := d.control(ctx, "postpone", object{"index": index, "delay_ms": o.delayMS}, &leased)
-	switch {
-	case err != nil:
-		return Settlement{}, err
-	case leased:
-		return Settlement{Settled: 1}, nil
+	postpone := object{"index": index, "delay_ms": o.delayMS}
+	if answer.isRepeat, err = d.control(ctx, "postpone", postpone, &leased); leased {
+		answer.Count = 1
+	} else if err == nil {
+		answer.Stale = 1
 	}
-	return Settlement{Stale: 1}, nil
+	return answer, err
 }

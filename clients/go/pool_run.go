@@ -225,6 +225,10 @@ func (r *run) handle(ctx context.Context) {
 		defer stop()
 		defer time.AfterFunc(r.timeout+timeoutGrace, r.abandon).Stop()
 	}
+	if id := r.job.ownID(); id != "" {
+		held := &heldJob{queue: r.pool.queue, queueID: r.id.queue, sequence: r.id.sequence, id: id}
+		ctx = context.WithValue(ctx, heldInContext{}, held)
+	}
 	failure := errGoexit
 	defer func() {
 		if value := recover(); value != nil {
@@ -362,7 +366,7 @@ func (r *run) begin(late bool) bool {
 func (r *run) announce(ctx context.Context, held *lease, fields object) (answer string, err error) {
 	fields["index"], fields["workers"] = held.index, len(r.pool.workers)
 	fields["attempts_max"] = r.attemptsMax
-	err = held.delivery.control(ctx, "begin", fields, &answer)
+	_, err = held.delivery.control(ctx, "begin", fields, &answer)
 	return answer, err
 }
 

@@ -163,9 +163,9 @@ func (r *run) settle() {
 		if !r.hasCaller {
 			o.text = o.text[:min(len(o.text), resultBytesMax)] // the server keeps only the length
 		}
-		settlement, err := held.delivery.finish(p.alive, held.index, o)
+		answer, err := held.delivery.finish(p.alive, held.index, o)
 		p.mu.Lock()
-		ended := r.noteLocked(held, settlement.Settled > 0, err)
+		ended := r.noteLocked(held, answer.Count > 0, err)
 		next := r.outcome
 		p.mu.Unlock()
 		if ended {

@@ -2,6 +2,7 @@ package ringway
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"io"
 	"strconv"
@@ -33,8 +34,9 @@ func (r Receipt) AssignedID() string { return "@" + strconv.FormatUint(r.Sequenc
 // Put adds a message to the queue, and returns when the server has it.
 //
 // Concurrent puts to a queue travel together, and each has its own result. A payload over 64 KiB is
-// sent in chunks. If the connection ends before the reply, the put is repeated and stored once in a
-// queue with [QueueDedup]; in other queues it fails with [ErrOutcomeUnknown].
+// sent in chunks. If the connection ends before the reply, the put is repeated and stored once if
+// it has a [DedupID], or if the queue has [QueueDedup]. Otherwise it fails with
+// [ErrOutcomeUnknown].
 //
 // If the context ends while a queue with [FullHold] holds the put, it is withdrawn. The error still
 // matches [ErrOutcomeUnknown], since the queue may have had room in that moment.
@@ -101,6 +103,9 @@ func (q *Queue) PutFrom(
 		}
 		return q.gather(ctx, &m)
 	}
+	if err := q.checkHeld(ctx, &m); err != nil {
+		return Receipt{}, err
+	}
 	var batch records
 	long, err := q.upload(ctx, payload, length)
 	if err == nil {
@@ -120,6 +125,11 @@ func (q *Queue) PutFrom(
 func (q *Queue) encode(ctx context.Context, batch *records, messages []Message) (err error) {
 	for i := range messages {
 		m, long := &messages[i], blob{}
+		if m.hasJobID {
+			if err := q.checkHeld(ctx, m); err != nil {
+				return aboutMessage(err, i, messages)
+			}
+		}
 		if len(m.Payload) > payloadBytesMax && m.check() == nil {
 			for range uploadsMax {
 				long, err = q.upload(ctx, bytes.NewReader(m.Payload), int64(len(m.Payload)))
@@ -253,7 +263,7 @@ func (p *putting) attempt(ctx context.Context, c *Client, conn *conn) ([]Receipt
 		if p.prepare(onLeave); p.batch.count == 0 {
 			return nil, nil
 		}
-	} else if time.Since(p.doubted) >= time.Duration(p.found.DedupMS)*time.Millisecond {
+	} else if time.Since(p.doubted) >= p.found.remembers() {
 		return nil, refusal(ErrOutOfWindow, "the queue has forgotten the put: raise its dedup")
 	}
 	sent := time.Now()
@@ -281,15 +291,25 @@ func (p *putting) attempt(ctx context.Context, c *Client, conn *conn) ([]Receipt
 
 func (p *putting) prepare(onLeave func()) {
 	p.batch = p.from.expose(onLeave)
-	count, dedups := uint64(p.batch.count), p.found.DedupMS > 0
+	count := uint64(p.batch.count)
 	p.fields = wire.NewBody(p.found.id).U32(uint32(count))
-	if dedups && !p.found.choosesPart(p.batch.traits) {
+	if p.found.numbers(p.batch.traits) {
 		producer := p.found.producers[p.part]
 		p.fields = p.fields.U32(1).U64(producer.id).U64(producer.next.Add(count) - count)
 		p.repeatable = true
 	} else {
-		p.fields, p.repeatable = p.fields.U32(0), dedups && !p.batch.anonymous
+		p.fields, p.repeatable = p.fields.U32(0), !p.batch.anonymous
 	}
+}
+
+// remembers returns for how long the queue recognizes a repeat.
+func (found *foundQueue) remembers() time.Duration {
+	return cmp.Or(time.Duration(found.DedupMS)*time.Millisecond, dedupIDsTime)
+}
+
+// numbers returns true if the client gives such messages the numbers of a producer.
+func (found *foundQueue) numbers(its traits) bool {
+	return found.DedupMS > 0 && !found.choosesPart(its)
 }
 
 // choosesPart returns true if attributes choose the part of a message. The id of a producer would

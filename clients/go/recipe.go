@@ -33,8 +33,7 @@ type extra struct {
 type extraKind int
 
 const (
-	extraPause extraKind = iota
-	extraGroup
+	extraGroup extraKind = iota
 	extraDeletedGroup
 	extraDefinition
 	extraBinding
@@ -46,7 +45,6 @@ var extraKinds = [...]struct {
 	request wire.Kind
 	noun    string
 }{
-	extraPause:          {wire.Pause, "pause"},
 	extraGroup:          {wire.Group, "group"},
 	extraDeletedGroup:   {wire.Group, "deletion of the group"},
 	extraDefinition:     {wire.Workflow, "workflow"},
@@ -80,6 +78,12 @@ func (q *Queue) keepJSON(it extra, field string, value any, wanted bool) {
 	q.keep(it, fields, wanted)
 }
 
+// mayBeRemoved returns true unless the server has refused to remove something that exists.
+func mayBeRemoved(err error) bool {
+	_, isRefused := err.(*RefusedError)
+	return !isRefused || refusedWith(err, ErrNoSuchGroup, ErrNoSuchSchedule)
+}
+
 func (q *Queue) savedRecipe() recipe {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -109,9 +113,6 @@ func (q *Queue) replay(ctx context.Context, id uint64, extras map[extra][]byte) 
 			err = q.replayGroup(ctx, id, it.name, r)
 		} else {
 			_, err = q.client.do(ctx, &r)
-		}
-		if err == nil && it.kind == extraPause {
-			q.client.config.logger.Warn("ringway: a restored queue is paused", "queue", q.name)
 		}
 		if err == nil || it.kind == extraDeletedGroup && refusedWith(err, ErrNoSuchGroup) {
 			continue

@@ -82,9 +82,50 @@ func TestAnIdleClientRestoresAllThatItHasDeclared(t *testing.T) {
 			errorOf(other.Publish(ctx, "orders.eu", ringway.Message{})) == nil
 	})
 	equal(t, must(seen.Options(ctx))(t)["concurrency"], 1.)
-	equal(t, stats(ctx, t, seen).Paused, ringway.PauseTakes)
+	equal(t, stats(ctx, t, seen).Paused, 0)
 	equal(t, stats(ctx, t, seen).Groups, 1)
 	contains(t, log.String(), "has lost its queues")
+}
+
+func TestOnlyTheDeclarationsOfTheClientItselfReturn(t *testing.T) {
+	ctx := begin(t)
+	server := serve(t)
+	client, other := connect(t, server.Address), connect(t, server.Address)
+	q := must(client.Declare(ctx, "jobs", ringway.QueueRate("5/s")))(t)
+	check(t, q.Alter(ctx, ringway.QueueRate("7/s"), ringway.QueueLease(time.Hour)))
+	check(t, other.Queue("jobs").Alter(ctx, ringway.QueueConcurrency(3)))
+	nightly := ringway.Schedule{Name: "nightly", Cron: "0 3 29 2 *"}
+	must(q.SetSchedule(ctx, nightly))(t)
+	must(other.Queue("jobs").PauseSchedule(ctx, "nightly"))(t)
+	must(q.SetSchedule(ctx, nightly))(t)
+	check(t, q.DeclareGroup(ctx, "audit"))
+	check(t, other.Queue("jobs").DeleteGroup(ctx, "audit"))
+	is(t, q.DeleteGroup(ctx, "audit"), ringway.ErrNoSuchGroup)
+	must(q.Bind(ctx, "orders"))(t)
+	must(q.Unbind(ctx, "orders"))(t)
+	deleted := must(client.Declare(ctx, "deleted"))(t)
+	must(deleted.Delete(ctx))(t)
+	order := client.Workflow("order")
+	must(order.Define(ctx, `approve = { signal = true }`))(t)
+	must(order.Queue().SetSchedule(ctx, nightly))(t)
+	check(t, other.Close())
+
+	server.Stop(syscall.SIGKILL)
+	check(t, server.Start())
+	options := must(q.Options(ctx))(t)
+	equal(t, []any{options["rate"], options["lease_ms"], options["concurrency"]},
+		[]any{"7/s", 36e5, 0.})
+	for _, q := range []*ringway.Queue{q, order.Queue()} {
+		var schedules []string
+		for it, err := range q.Schedules(ctx) {
+			check(t, err)
+			schedules = append(schedules, fmt.Sprint(it.Name, " ", it.Paused))
+		}
+		equal(t, schedules, []string{"nightly false"})
+	}
+	equal(t, stats(ctx, t, q).Groups, 1)
+	is(t, errorOf(client.Publish(ctx, "orders", ringway.Message{})), ringway.ErrUnheard)
+	is(t, errorOf(deleted.Stats(ctx)), ringway.ErrNoSuchQueue)
 }
 
 func TestAPublishWaitsForTheBindingsOfItsClient(t *testing.T) {

@@ -23,8 +23,10 @@ func (c *Client) do(ctx context.Context, r *request) ([]byte, error) {
 			continue
 		}
 		body, err := c.roundTrip(ctx, c.route(v, r.partition), r)
-		if lost := asLost(err); lost != nil && lost.sent && r.once {
-			return nil, outcomeUnknown(lost.cause)
+		if lost := asLost(err); lost != nil && lost.sent {
+			if r.isDoubted = true; r.once {
+				return nil, outcomeUnknown(lost.cause)
+			}
 		}
 		if !isTransient(err) || asLost(err) == nil && ctx.Value(hasChoice{}) != nil {
 			return body, err

@@ -63,7 +63,9 @@ func (q *Queue) SetSchedule(ctx context.Context, s Schedule) (*ScheduleInfo, err
 	info, err := q.scheduleRequest(ctx, request{}, "set_schedule", rule)
 	if err == nil {
 		q.keepJSON(extra{extraSchedule, s.Name}, "set_schedule", rule, true)
-		q.keepSchedulePause(s.Name, info.Paused)
+		if !info.Paused {
+			q.keepSchedulePause(s.Name, false)
+		}
 	}
 	return info, err
 }
@@ -71,7 +73,8 @@ func (q *Queue) SetSchedule(ctx context.Context, s Schedule) (*ScheduleInfo, err
 // PauseSchedule lets a schedule leave out its times.
 func (q *Queue) PauseSchedule(ctx context.Context, name string) (*ScheduleInfo, error) {
 	info, err := q.scheduleRequest(ctx, request{}, "pause_schedule", name)
-	if err == nil {
+	// The client must not start a schedule again that the program has stopped.
+	if _, isOwn := q.savedRecipe().extras[extra{extraSchedule, name}]; isOwn && err == nil {
 		q.keepSchedulePause(name, true)
 	}
 	return info, err
@@ -80,7 +83,7 @@ func (q *Queue) PauseSchedule(ctx context.Context, name string) (*ScheduleInfo, 
 // ResumeSchedule lets a paused schedule continue with its next time.
 func (q *Queue) ResumeSchedule(ctx context.Context, name string) (*ScheduleInfo, error) {
 	info, err := q.scheduleRequest(ctx, request{}, "resume_schedule", name)
-	if err == nil {
+	if mayBeRemoved(err) {
 		q.keepSchedulePause(name, false)
 	}
 	return info, err
@@ -98,7 +101,7 @@ func (q *Queue) RunSchedule(ctx context.Context, name string) (*ScheduleInfo, er
 // RemoveSchedule deletes a schedule, and returns it as it was.
 func (q *Queue) RemoveSchedule(ctx context.Context, name string) (*ScheduleInfo, error) {
 	info, err := q.scheduleRequest(ctx, request{once: true}, "remove_schedule", name)
-	if err == nil || isOutcomeUnknown(err) || refusedWith(err, ErrNoSuchSchedule) {
+	if mayBeRemoved(err) {
 		q.keep(extra{extraSchedule, name}, nil, false)
 		q.keepSchedulePause(name, false)
 	}

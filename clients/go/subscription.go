@@ -89,6 +89,7 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 			d.abandon(ctx)
 			return nil, err
 		}
+		d.handOut(f.conn.closed)
 		return d, nil
 	}
 }

@@ -81,9 +81,12 @@ func (q *Queue) Take(
 		d.abandon(ctx)
 		return nil, err
 	}
+	d.handOut(nil)
 	if settings.acknowledged {
-		// The server's own mode for this would lose the messages of a cancelled take.
-		if _, err := d.AckAll(context.WithoutCancel(ctx)); err != nil {
+		// The server's own mode for this would lose the messages of a cancelled take. So would an
+		// error for late ones, since the other messages are acknowledged.
+		_, err := d.AckAll(context.WithoutCancel(ctx))
+		if late, isLate := err.(*LateError); err != nil && (!isLate || late.isGone) {
 			return nil, err
 		}
 	}

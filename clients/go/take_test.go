@@ -51,6 +51,8 @@ func TestEachWayToSettleAMessage(t *testing.T) {
 	equal(t, must(d.Ack(ctx))(t), ringway.Settlement{})
 	equal(t, must(d.Ack(ctx, 2, 0, 2))(t), ringway.Settlement{Settled: 2})
 	equal(t, must(d.NackAfter(ctx, time.Hour, 0, 1))(t), ringway.Settlement{Settled: 1, Stale: 1})
+	equal(t, must(d.Ack(ctx, 0))(t), ringway.Settlement{Stale: 1})
+	is(t, errorOf(d.Ack(ctx, 1)), ringway.ErrStale)
 	const tooLong = 50 * 24 * time.Hour
 	is(t, errorOf(d.NackAfter(ctx, tooLong, 3)), ringway.ErrInvalidOption)
 	is(t, errorOf(d.Finish(ctx, 3, nil, ringway.Postpone(tooLong))), ringway.ErrInvalidOption)
@@ -68,7 +70,12 @@ func TestEachWayToSettleAMessage(t *testing.T) {
 		letters = append(letters, letter.Header("ringway-error"))
 	}
 	equal(t, letters, []string{"no such \uFFFD customer"})
+	check(t, q.Pause(ctx, ringway.PausePuts))
 	moved, refused, err := q.Redrive(ctx)
+	is(t, err, ringway.ErrMoveRefused)
+	equal(t, []uint64{moved, refused}, []uint64{0, 1})
+	check(t, q.Resume(ctx))
+	moved, refused, err = q.Redrive(ctx)
 	check(t, err)
 	equal(t, []uint64{moved, refused, stats(ctx, t, q).Ready}, []uint64{1, 0, 1})
 }

@@ -64,7 +64,8 @@ type workSettings struct {
 // WorkGroup works as a member of this group, instead of the group "default".
 func WorkGroup(name string) WorkOption { return func(s *workSettings) { s.group = name } }
 
-// WorkAttemptsMax replaces the queue's limit of deliveries, for jobs without [AttemptsMax].
+// WorkAttemptsMax limits the attempts of jobs without [AttemptsMax]. A limit that was set for the
+// queue is a ceiling.
 func WorkAttemptsMax(n int) WorkOption { return func(s *workSettings) { s.attemptsMax = n } }
 
 // WorkTimeout limits the time of an attempt, for jobs without a [Timeout]. The context of the

@@ -36,6 +36,7 @@ const (
 	Transfer    Kind = 26
 	Bind        Kind = 27
 	Unbind      Kind = 28
+	Bindings    Kind = 29
 	Publish     Kind = 30
 	Pause       Kind = 32
 	Describe    Kind = 33

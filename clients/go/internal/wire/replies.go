@@ -80,6 +80,8 @@ func (r *Reader) runs(count, messages uint32) []Run {
 type Settled struct {
 	// Count is the number of messages that the request has settled.
 	Count int
+	// Stale and Unknown count the other messages that it has named.
+	Stale, Unknown int
 	// ranges has these messages in ascending order, unless they are all that the request has named.
 	ranges []Run
 }
@@ -88,8 +90,7 @@ type Settled struct {
 func ParseSettled(body []byte) (Settled, error) {
 	const verdictSettled = 1
 	r := NewReader(body)
-	s := Settled{Count: int(r.U32())}
-	r.Bytes(8) // the counts of stale and of unknown messages
+	s := Settled{Count: int(r.U32()), Stale: int(r.U32()), Unknown: int(r.U32())}
 	for range r.Count(r.U32(), 12) {
 		if first, count, verdict := r.U32(), r.U32(), r.U32(); verdict == verdictSettled {
 			s.ranges = append(s.ranges, Run{First: uint64(first), Count: int(count)})
