@@ -20,9 +20,9 @@ import (
 //
 // If a restart of the server has lost a queue that this client has declared, the client declares it
 // again as soon as the server is back, with the options, groups, bindings, schedules and workflow
-// that it has set. A pause of the queue is not repeated. If another program was faster and has
-// created the queue without options, it gets its options back. A queue that was deleted is not
-// restored, except that one with [QueueIdle] is when it is used again.
+// that it has set. A pause is not repeated. If another program was faster and has created the queue
+// without options, it gets its options back. A queue that was deleted is not restored, except that
+// one with [QueueIdle] is when it is used again.
 type Queue struct {
 	client *Client
 	name   string

@@ -38,19 +38,17 @@ const (
 	extraDefinition
 	extraBinding
 	extraSchedule
-	extraPausedSchedule
 )
 
 var extraKinds = [...]struct {
 	request wire.Kind
 	noun    string
 }{
-	extraGroup:          {wire.Group, "group"},
-	extraDeletedGroup:   {wire.Group, "deletion of the group"},
-	extraDefinition:     {wire.Workflow, "workflow"},
-	extraBinding:        {wire.Bind, "binding"},
-	extraSchedule:       {wire.Control, "schedule"},
-	extraPausedSchedule: {wire.Control, "pause of the schedule"},
+	extraGroup:        {wire.Group, "group"},
+	extraDeletedGroup: {wire.Group, "deletion of the group"},
+	extraDefinition:   {wire.Workflow, "workflow"},
+	extraBinding:      {wire.Bind, "binding"},
+	extraSchedule:     {wire.Control, "schedule"},
 }
 
 func (q *Queue) remember(change func(*recipe)) {
@@ -111,6 +109,8 @@ func (q *Queue) replay(ctx context.Context, id uint64, extras map[extra][]byte) 
 		var err error
 		if it.kind == extraGroup {
 			err = q.replayGroup(ctx, id, it.name, r)
+		} else if isSet, failure := q.hasExtra(ctx, it, r); isSet || failure != nil {
+			err = failure
 		} else {
 			_, err = q.client.do(ctx, &r)
 		}
@@ -123,6 +123,24 @@ func (q *Queue) replay(ctx context.Context, id uint64, extras map[extra][]byte) 
 		q.warnOfDifference(about(err, "the %s %q", extraKinds[it.kind].noun, it.name))
 	}
 	return nil
+}
+
+// hasExtra returns true if a schedule or definition exists, since another program may have set a
+// newer one. It changes a copy of the extra's request into a question.
+func (q *Queue) hasExtra(ctx context.Context, it extra, r request) (isSet bool, err error) {
+	switch it.kind {
+	case extraSchedule:
+		var page struct{ Schedules []struct{} }
+		err = q.client.doJSON(ctx, &r, "schedules", object{"name": it.name}, &page)
+		isSet = len(page.Schedules) > 0
+	case extraDefinition:
+		err = q.client.doJSON(ctx, &r, "definition", object{}, nil)
+		isSet = err == nil
+	}
+	if refusedWith(err, ErrConflict, ErrForbidden) {
+		return false, nil
+	}
+	return isSet, err
 }
 
 // replayGroup creates a group, and warns if other groups have finished messages before that.

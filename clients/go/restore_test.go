@@ -77,7 +77,7 @@ func TestAnIdleClientRestoresAllThatItHasDeclared(t *testing.T) {
 				schedules = append(schedules, fmt.Sprint(it.Name, " ", it.Paused))
 			}
 		}
-		return fmt.Sprint(schedules) == "[paused true]" &&
+		return fmt.Sprint(schedules) == "[paused false]" &&
 			errorOf(other.Workflow("order").Start(ctx, "a", nil)) == nil &&
 			errorOf(other.Publish(ctx, "orders.eu", ringway.Message{})) == nil
 	})
@@ -95,8 +95,6 @@ func TestOnlyTheDeclarationsOfTheClientItselfReturn(t *testing.T) {
 	check(t, q.Alter(ctx, ringway.QueueRate("7/s"), ringway.QueueLease(time.Hour)))
 	check(t, other.Queue("jobs").Alter(ctx, ringway.QueueConcurrency(3)))
 	nightly := ringway.Schedule{Name: "nightly", Cron: "0 3 29 2 *"}
-	must(q.SetSchedule(ctx, nightly))(t)
-	must(other.Queue("jobs").PauseSchedule(ctx, "nightly"))(t)
 	must(q.SetSchedule(ctx, nightly))(t)
 	check(t, q.DeclareGroup(ctx, "audit"))
 	check(t, other.Queue("jobs").DeleteGroup(ctx, "audit"))
@@ -126,6 +124,28 @@ func TestOnlyTheDeclarationsOfTheClientItselfReturn(t *testing.T) {
 	equal(t, stats(ctx, t, q).Groups, 1)
 	is(t, errorOf(client.Publish(ctx, "orders", ringway.Message{})), ringway.ErrUnheard)
 	is(t, errorOf(deleted.Stats(ctx)), ringway.ErrNoSuchQueue)
+}
+
+func TestANewerScheduleAndDefinitionStayAfterARestart(t *testing.T) {
+	ctx := begin(t)
+	var network network
+	server := serve(t)
+	declare := func(client *ringway.Client, release string) *ringway.Workflow {
+		order := client.Workflow("order")
+		must(order.Define(ctx, release+` = { signal = true }`))(t)
+		nightly := ringway.Schedule{Name: "nightly", Cron: "0 3 29 2 *", Payload: []byte(release)}
+		must(order.Queue().SetSchedule(ctx, nightly))(t)
+		return order
+	}
+	order := declare(connect(t, server.Address, network.option()), "old")
+	network.down.Store(true)
+	server.Stop(syscall.SIGKILL)
+	check(t, server.Start())
+	declare(connect(t, server.Address), "new")
+	network.down.Store(false)
+	must(order.Start(ctx, "a", nil))(t)
+	check(t, order.Signal(ctx, "a", "new", nil))
+	equal(t, must(order.Queue().RemoveSchedule(ctx, "nightly"))(t).Payload, []byte("new"))
 }
 
 func TestAPublishWaitsForTheBindingsOfItsClient(t *testing.T) {

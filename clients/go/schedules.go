@@ -63,34 +63,18 @@ func (q *Queue) SetSchedule(ctx context.Context, s Schedule) (*ScheduleInfo, err
 	info, err := q.scheduleRequest(ctx, request{}, "set_schedule", rule)
 	if err == nil {
 		q.keepJSON(extra{extraSchedule, s.Name}, "set_schedule", rule, true)
-		if !info.Paused {
-			q.keepSchedulePause(s.Name, false)
-		}
 	}
 	return info, err
 }
 
 // PauseSchedule lets a schedule leave out its times.
 func (q *Queue) PauseSchedule(ctx context.Context, name string) (*ScheduleInfo, error) {
-	info, err := q.scheduleRequest(ctx, request{}, "pause_schedule", name)
-	// The client must not start a schedule again that the program has stopped.
-	if _, isOwn := q.savedRecipe().extras[extra{extraSchedule, name}]; isOwn && err == nil {
-		q.keepSchedulePause(name, true)
-	}
-	return info, err
+	return q.scheduleRequest(ctx, request{}, "pause_schedule", name)
 }
 
 // ResumeSchedule lets a paused schedule continue with its next time.
 func (q *Queue) ResumeSchedule(ctx context.Context, name string) (*ScheduleInfo, error) {
-	info, err := q.scheduleRequest(ctx, request{}, "resume_schedule", name)
-	if mayBeRemoved(err) {
-		q.keepSchedulePause(name, false)
-	}
-	return info, err
-}
-
-func (q *Queue) keepSchedulePause(name string, paused bool) {
-	q.keepJSON(extra{extraPausedSchedule, name}, "pause_schedule", name, paused)
+	return q.scheduleRequest(ctx, request{}, "resume_schedule", name)
 }
 
 // RunSchedule runs a schedule now, in addition to its times.
@@ -103,7 +87,6 @@ func (q *Queue) RemoveSchedule(ctx context.Context, name string) (*ScheduleInfo,
 	info, err := q.scheduleRequest(ctx, request{once: true}, "remove_schedule", name)
 	if mayBeRemoved(err) {
 		q.keep(extra{extraSchedule, name}, nil, false)
-		q.keepSchedulePause(name, false)
 	}
 	return info, err
 }

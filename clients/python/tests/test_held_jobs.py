@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -59,18 +60,24 @@ def check(client: Client, name: str) -> None:
 
 
 def test_a_handler_in_a_thread(client: Client, other: Client, jobs: Queue) -> None:
+    stop = threading.Event()
+
     def handle(_: ringway.Job) -> None:
+        stop.set()
         check(client, jobs.name)
         check(other, jobs.name)
 
     jobs.alter(track=600)
-    jobs.work(handle, attempts=1, idle=0.2)
+    jobs.work(handle, attempts=1, stop=stop, drain=600)
     jobs.job("own").result(PATIENCE)
 
 
 @pytest.mark.parametrize("is_blocking", [False, True])
 def test_an_async_handler(one_port: str, other: Client, jobs: Queue, is_blocking: bool) -> None:
+    stop = threading.Event()
+
     async def handle(_: ringway.Job) -> None:
+        stop.set()
         async with ringway.aio.connect(one_port) as own:
             with pytest.raises(Conflict):
                 await (await own.open(jobs.name)).put_many([OWN])
@@ -78,10 +85,10 @@ def test_an_async_handler(one_port: str, other: Client, jobs: Queue, is_blocking
 
     async def work() -> None:
         async with ringway.aio.connect(one_port) as worker:
-            await (await worker.open(jobs.name)).work(handle, attempts=1, idle=0.2)
+            await (await worker.open(jobs.name)).work(handle, attempts=1, stop=stop, drain=600)
 
     jobs.alter(track=600)
-    jobs.work(handle, attempts=1, idle=0.2) if is_blocking else asyncio.run(work())
+    jobs.work(handle, attempts=1, stop=stop, drain=600) if is_blocking else asyncio.run(work())
     jobs.job("own").result(PATIENCE)
 
 

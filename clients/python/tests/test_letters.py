@@ -202,10 +202,10 @@ def test_only_the_latest_job_of_an_id_is_redriven(
         kill(queue)
         wait_for_letters(client, far, count)
     assert [it.replaced for it in queue.jobs()] == [False, True, True]
-    assert queue.redrive().moved == 1
+    assert queue.redrive(allow_partial=True).moved == 1
     assert payloads(queue) == [b"third"]
     # The queue does not track jobs, so it has forgotten that this one is done.
-    assert queue.redrive().moved == 0
+    assert queue.redrive(allow_partial=True).moved == 0
     with pytest.raises(ringway.Conflict, match="put again"):
         queue.job("job").retry()
     queue.job("job").delete()

@@ -353,7 +353,10 @@ def test_a_pause_is_no_declaration(server: Server) -> None:
         jobs.group("declared", paused=True)
         jobs.group("resumed", paused=True, single_active=True)
         jobs.open_group("resumed").resume()
+        jobs.set_schedule("nightly", cron=NEVER)
+        jobs.pause_schedule("nightly")
         server.restart()
+        assert [it.paused for it in jobs.schedules()] == [False]
         assert jobs.describe().paused == "nothing"
         assert [it.name for it in jobs.groups() if it.paused] == ["declared"]
         assert [it.name for it in jobs.groups() if it.single_active] == ["resumed"]
@@ -392,23 +395,32 @@ def test_all_declarations_return_with_the_first_call(server: Server, first_call:
             other.flow("order").start().signal("pay")
 
 
-def test_what_the_client_has_removed_or_stopped_does_not_return(server: Server) -> None:
+def test_a_newer_schedule_and_definition_stay(server: Server) -> None:
+    def declare(client: ringway.Client, release: str) -> ringway.Flow:
+        order = client.flow("order")
+        order.define(f"{release} = {{ signal = true }}")
+        order.set_schedule("nightly", release, cron=NEVER)
+        return order
+
+    with ringway.connect(server.address) as client, ringway.connect(server.address) as other:
+        order = declare(client, "old")
+        server.restart()
+        declare(other, "new")
+        order.start().signal("new")
+        assert [it.payload for it in order.schedules()] == [b"new"]
+
+
+def test_what_the_client_has_removed_does_not_return(server: Server) -> None:
     with ringway.connect(server.address) as client:
         jobs = client.declare("jobs")
-        for name in ("removed", "paused", "resumed"):
-            jobs.set_schedule(name, cron=NEVER)
-            jobs.pause_schedule(name)
+        jobs.set_schedule("removed", cron=NEVER)
         client.open("jobs").remove_schedule("removed")
-        jobs.resume_schedule("resumed")
         audit = jobs.group("audit")
         jobs.open_group("audit").delete()
         client.flow("order").define("approve = { signal = true }")
         client.open("order.flow").delete()
         server.restart()
-        assert [(it.name, it.paused) for it in jobs.schedules()] == [
-            ("paused", True),
-            ("resumed", False),
-        ]
+        assert jobs.schedules() == []
         expect(ringway.NoSuchGroup, audit.take)
         assert [it.name for it in client.queues()] == ["jobs"]
 

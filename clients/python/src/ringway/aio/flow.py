@@ -101,10 +101,6 @@ class Flow(Scheduled):
         """Keeps a request that is repeated after a restart; None forgets it."""
         self._queue.remember(kind, name, request)
 
-    def remembered(self, kind: Kind, name: str) -> Make | None:
-        """The request that :meth:`remember` has kept."""
-        return self._queue.remembered(kind, name)
-
 
 class Run:
     """A run of a workflow. Made by :meth:`Flow.start` and :meth:`Flow.run`."""

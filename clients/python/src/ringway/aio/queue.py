@@ -22,7 +22,7 @@ from ringway.aio.message import as_messages
 from ringway.aio.renaming import move_to_name
 from ringway.aio.schedules import Scheduled
 from ringway.aio.source import Source
-from ringway.core import arguments, held, requests
+from ringway.core import arguments, flows, held, requests
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.control import (
     FIRST_PARTITION,
@@ -594,7 +594,19 @@ class Queue(Source, Scheduled):
 
     async def _repeat_parts(self, number: int, deadline: Deadline) -> None:
         for (kind, name), make in self._setup.ordered_parts():
-            await self._repeat(f"the {kind} {name}", make(number), deadline)
+            if not await self._has_part(number, kind, name, deadline):
+                await self._repeat(f"the {kind} {name}", make(number), deadline)
+
+    async def _has_part(self, number: int, kind: Kind, name: str, deadline: Deadline) -> bool:
+        """Whether a schedule or definition exists. Another program may have set a newer one."""
+        with suppress(Conflict, Forbidden):
+            if kind == "schedule":
+                request = requests.control(number, "schedules", {"name": name})
+                return bool((await self._carrier.call(request, deadline))["schedules"])
+            if kind == "workflow":
+                look = requests.workflow(number, flows.ask("definition", {}))
+                return bool(await self._carrier.call(look, deadline))
+        return False
 
     async def _repeat(self, what: str, request: Request[T], deadline: Deadline) -> T | None:
         """Repeats a declaration. Logs a refusal that another attempt would get too."""

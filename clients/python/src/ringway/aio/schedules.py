@@ -31,10 +31,6 @@ class Scheduled:
         """Keeps a request that is repeated after a restart; None forgets it."""
         raise NotImplementedError
 
-    def remembered(self, kind: Kind, name: str) -> Make | None:
-        """The request that :meth:`remember` has kept."""
-        raise NotImplementedError
-
     async def set_schedule(
         self,
         name: str,
@@ -88,8 +84,6 @@ class Scheduled:
             rule["headers"] = {key: _text(key, value) for key, value in given}
         schedule = read_schedule(await self.control("set_schedule", rule))
         self.remember("schedule", name, partial(requests.control, name="set_schedule", value=rule))
-        if not schedule.paused:
-            self.remember("paused schedule", name, None)
         return schedule
 
     async def schedules(self) -> list[Schedule]:
@@ -104,26 +98,16 @@ class Scheduled:
 
     async def remove_schedule(self, name: str) -> Schedule:
         """Deletes a schedule, and returns it as it was."""
-        with removing(partial(self._forget_schedule, name)):
+        with removing(partial(self.remember, "schedule", name, None)):
             return read_schedule(await self.control("remove_schedule", arguments.name(name)))
-
-    def _forget_schedule(self, name: str) -> None:
-        self.remember("schedule", name, None)
-        self.remember("paused schedule", name, None)
 
     async def pause_schedule(self, name: str) -> Schedule:
         """Lets a schedule leave out its times."""
-        schedule = read_schedule(await self.control("pause_schedule", arguments.name(name)))
-        # The client must not start a schedule again that the program has stopped.
-        if self.remembered("schedule", name):
-            again = partial(requests.control, name="pause_schedule", value=name)
-            self.remember("paused schedule", name, again)
-        return schedule
+        return read_schedule(await self.control("pause_schedule", arguments.name(name)))
 
     async def resume_schedule(self, name: str) -> Schedule:
         """Lets a schedule continue with its next time."""
-        with removing(partial(self.remember, "paused schedule", name, None)):
-            return read_schedule(await self.control("resume_schedule", arguments.name(name)))
+        return read_schedule(await self.control("resume_schedule", arguments.name(name)))
 
     async def run_schedule(self, name: str) -> Schedule:
         """Runs a schedule now, in addition to its times. ``last_id`` names the new job."""

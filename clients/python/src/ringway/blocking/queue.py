@@ -23,7 +23,7 @@ from ringway.blocking.message import as_messages
 from ringway.blocking.renaming import move_to_name
 from ringway.blocking.schedules import Scheduled
 from ringway.blocking.source import Source
-from ringway.core import arguments, held, requests
+from ringway.core import arguments, flows, held, requests
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.control import (
     FIRST_PARTITION,
@@ -595,7 +595,19 @@ class Queue(Source, Scheduled):
 
     def _repeat_parts(self, number: int, deadline: Deadline) -> None:
         for (kind, name), make in self._setup.ordered_parts():
-            self._repeat(f"the {kind} {name}", make(number), deadline)
+            if not self._has_part(number, kind, name, deadline):
+                self._repeat(f"the {kind} {name}", make(number), deadline)
+
+    def _has_part(self, number: int, kind: Kind, name: str, deadline: Deadline) -> bool:
+        """Whether a schedule or definition exists. Another program may have set a newer one."""
+        with suppress(Conflict, Forbidden):
+            if kind == "schedule":
+                request = requests.control(number, "schedules", {"name": name})
+                return bool((self._carrier.call(request, deadline))["schedules"])
+            if kind == "workflow":
+                look = requests.workflow(number, flows.ask("definition", {}))
+                return bool(self._carrier.call(look, deadline))
+        return False
 
     def _repeat(self, what: str, request: Request[T], deadline: Deadline) -> T | None:
         """Repeats a declaration. Logs a refusal that another attempt would get too."""

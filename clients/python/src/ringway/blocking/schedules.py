@@ -32,10 +32,6 @@ class Scheduled:
         """Keeps a request that is repeated after a restart; None forgets it."""
         raise NotImplementedError
 
-    def remembered(self, kind: Kind, name: str) -> Make | None:
-        """The request that :meth:`remember` has kept."""
-        raise NotImplementedError
-
     def set_schedule(
         self,
         name: str,
@@ -89,8 +85,6 @@ class Scheduled:
             rule["headers"] = {key: _text(key, value) for key, value in given}
         schedule = read_schedule(self.control("set_schedule", rule))
         self.remember("schedule", name, partial(requests.control, name="set_schedule", value=rule))
-        if not schedule.paused:
-            self.remember("paused schedule", name, None)
         return schedule
 
     def schedules(self) -> list[Schedule]:
@@ -105,26 +99,16 @@ class Scheduled:
 
     def remove_schedule(self, name: str) -> Schedule:
         """Deletes a schedule, and returns it as it was."""
-        with removing(partial(self._forget_schedule, name)):
+        with removing(partial(self.remember, "schedule", name, None)):
             return read_schedule(self.control("remove_schedule", arguments.name(name)))
-
-    def _forget_schedule(self, name: str) -> None:
-        self.remember("schedule", name, None)
-        self.remember("paused schedule", name, None)
 
     def pause_schedule(self, name: str) -> Schedule:
         """Lets a schedule leave out its times."""
-        schedule = read_schedule(self.control("pause_schedule", arguments.name(name)))
-        # The client must not start a schedule again that the program has stopped.
-        if self.remembered("schedule", name):
-            again = partial(requests.control, name="pause_schedule", value=name)
-            self.remember("paused schedule", name, again)
-        return schedule
+        return read_schedule(self.control("pause_schedule", arguments.name(name)))
 
     def resume_schedule(self, name: str) -> Schedule:
         """Lets a schedule continue with its next time."""
-        with removing(partial(self.remember, "paused schedule", name, None)):
-            return read_schedule(self.control("resume_schedule", arguments.name(name)))
+        return read_schedule(self.control("resume_schedule", arguments.name(name)))
 
     def run_schedule(self, name: str) -> Schedule:
         """Runs a schedule now, in addition to its times. ``last_id`` names the new job."""

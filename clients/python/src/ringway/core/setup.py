@@ -13,7 +13,7 @@ from ringway.errors import Fate, NoSuchGroup, NoSuchSchedule, RingwayError
 
 QUEUES_MAX = 65_536
 """The queues whose declarations a client keeps without an object, as many as the other clients."""
-Kind = Literal["group", "deleted group", "workflow", "binding", "schedule", "paused schedule"]
+Kind = Literal["group", "deleted group", "workflow", "binding", "schedule"]
 """The kinds of parts, in the order of their return. Bindings and schedules bring messages."""
 Make = Callable[[int], Request[Any]]
 """Makes a request from the id of a queue."""
