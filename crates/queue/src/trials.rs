@@ -102,6 +102,8 @@ listed! {
         RingBatch,
         /// Bytes of a slice of a checkpoint. The result is then compared with a whole replay.
         Slice,
+        /// Leases, messages or timers that one call handles of work that takes several turns.
+        Step,
     }
 }
 
@@ -197,6 +199,12 @@ impl Size {
             size => size as usize,
         }
     }
+}
+
+/// Returns the share of a long piece of work that one call does.
+#[inline(always)]
+pub(crate) fn step(usual: u32) -> u32 {
+    Size::Step.or(usual as usize) as u32
 }
 
 impl Trial {

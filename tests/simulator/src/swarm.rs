@@ -88,6 +88,9 @@ impl Swarm {
         if swarm.judges_refusals {
             swarm.hardships.retain(|it| !matches!(it, Hardship::World | Hardship::Disk));
         }
+        if chance.once_in(2) {
+            swarm.sizes.push((Size::Step, chance.pick(&[1, 2, 8])));
+        }
         swarm
     }
 

@@ -360,7 +360,11 @@ impl Changes {
                 recorded.set_level(queue.slot() as u32, options.level);
             }
             Change::Altered { queue, options } => recorded.set_level(*queue, options.level),
-            Change::Deleted { queue } => _ = recorded.reserved.remove(queue),
+            Change::Deleted { queue } => {
+                // Its leases end over several turns, but at once in a store that applies this.
+                recorded.set_level(*queue, Level::Memory);
+                recorded.reserved.remove(queue);
+            }
             _ => {}
         }
         let queue = change.queue().filter(|_| change.is_of_messages());
@@ -382,6 +386,11 @@ impl Changes {
             recorded.note_time(self.now);
         }
         Some(&mut recorded.bytes)
+    }
+
+    /// Notes that nothing is left of a deleted queue.
+    pub fn forget_deleted(&mut self, queue: u32) {
+        self.recorded.iter_mut().for_each(|recorded| recorded.set_level(queue, Level::Durable));
     }
 
     /// Records only the time.
@@ -514,6 +523,15 @@ impl Change<'_> {
             | Change::Moves { queue, .. }
             | Change::MoveAdvanced { queue, .. }
             | Change::InstanceGone { queue, .. } => Some(queue),
+        }
+    }
+
+    /// Returns an error for a change whose queue does not exist, unless it has no effect. Logs of
+    /// earlier versions have the ends of leases after the deletion of their queue.
+    pub(crate) fn without_queue(&self) -> Result<(), Rejection> {
+        match self {
+            Change::Released { .. } | Change::Extended { .. } => Ok(()),
+            _ => Err(UNFIT),
         }
     }
 

@@ -7,6 +7,7 @@ use crate::limits::{
 use crate::log::timers::Timer;
 use crate::state::groups::GroupSlot;
 use crate::store::Store;
+use crate::trials::step;
 
 impl Store {
     /// Does all work that is due: ends leases, delays and waits, handles scheduled and expired
@@ -34,8 +35,8 @@ impl Store {
         self.dead_letters_left = DEAD_LETTERS_PER_CALL_MAX;
         self.end_leaving(now);
         self.run_schedule(now);
-        let (mut budget, mut left) = (TIMERS_PER_CALL_MAX, COMING_BACK_PER_CALL_MAX);
-        let mut expiring = EXPIRED_PER_CALL_MAX;
+        let (mut budget, mut left) = (TIMERS_PER_CALL_MAX, step(COMING_BACK_PER_CALL_MAX));
+        let mut expiring = step(EXPIRED_PER_CALL_MAX);
         while left > 0
             && expiring > 0
             && let Some(timer) = self.wheel.expire(now.ns, &mut budget)

@@ -25,6 +25,7 @@ use crate::state::leases::End;
 use crate::state::purges::{Going, Purge};
 use crate::state::waits::Asks;
 use crate::store::Store;
+use crate::trials::step;
 
 /// Messages of a deleted queue that one call searches for callers.
 const TOLD_PER_CALL_MAX: usize = 1_024;
@@ -62,7 +63,7 @@ impl Store {
     fn purge_some(&mut self, purge: &mut Purge) -> Result<bool, Rejection> {
         let queue = self.catalog.get_mut(purge.queue)?;
         let before = queue.logs.live();
-        let mut left = PURGED_PER_CALL_MAX;
+        let mut left = step(PURGED_PER_CALL_MAX);
         let is_over =
             queue.end_going(&mut self.segments, &mut purge.going, &mut left, Ending::Purged);
         purge.purged += before - queue.logs.live();
@@ -147,7 +148,7 @@ impl Store {
 
     /// Ends some of the leases, waiting requests and segments that still refer to a deleted queue.
     pub(crate) fn take_apart(&mut self, slot: u32) {
-        let mut left = DELETED_PER_CALL_MAX;
+        let mut left = step(DELETED_PER_CALL_MAX);
         // Do not record these changes: they are part of the recorded deletion.
         let changes = std::mem::take(&mut self.segments.changes);
         self.refuse_held_puts(slot, NO_SUCH_QUEUE, &mut left);
@@ -165,6 +166,7 @@ impl Store {
         self.segments.changes = changes;
         if left > 0 {
             self.catalog.free(slot);
+            self.segments.changes.forget_deleted(slot);
             self.segments.spender.promise(self.catalog.counted.promised_bytes);
             self.segments.note_freed();
         }

@@ -16,6 +16,7 @@ use crate::state::catalog::Catalog;
 use crate::state::placements::due;
 use crate::state::queue::lifetime_ms;
 use crate::store::Store;
+use crate::trials::Size;
 
 /// The number of messages that are prefetched together. This is enough for the memory accesses to
 /// overlap, and few enough that the first record is still in the cache when the last one has
@@ -59,7 +60,7 @@ impl Store {
                 None => self.segments.entry_ended(place),
             }
         }
-        let mut budget = DUE_PER_CALL_MAX;
+        let mut budget = Size::Step.or(DUE_PER_CALL_MAX);
         while let Some((_, place)) = self.schedule.at.expire(now.ns, &mut budget) {
             match self.scheduled(place).map(|record| record.traits().at_ms) {
                 Some(at_ms) if at_ms > now.wall_ms => {
@@ -73,7 +74,7 @@ impl Store {
                 }
             }
         }
-        let mut budget = DUE_PER_CALL_MAX;
+        let mut budget = Size::Step.or(DUE_PER_CALL_MAX);
         let mut places = std::mem::take(&mut self.schedule.places);
         while budget > 0 {
             places.clear();
@@ -96,7 +97,7 @@ impl Store {
             }
         }
         self.schedule.places = places;
-        let mut budget = DUE_PER_CALL_MAX;
+        let mut budget = Size::Step.or(DUE_PER_CALL_MAX);
         while let Some((_, place)) = self.schedule.expiries.expire(now.ns, &mut budget) {
             self.expire_message(place, now);
         }

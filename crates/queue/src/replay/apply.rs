@@ -64,8 +64,8 @@ impl Store {
 
     pub(crate) fn apply_one(&mut self, change: Change<'_>) -> Result<(), Rejection> {
         let now = self.segments.changes.now;
-        if let Some(queue) = change.queue() {
-            self.catalog.find(queue).ok_or(UNFIT)?;
+        if change.queue().is_some_and(|queue| self.catalog.find(queue).is_none()) {
+            return change.without_queue();
         }
         match change {
             Change::Time { ns, wall_ms } => {

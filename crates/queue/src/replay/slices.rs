@@ -379,3 +379,32 @@ fn ends(store: &Store) -> impl Iterator<Item = (u32, u64)> {
 fn unfit(why: Rejection) -> io::Error {
     io::Error::other(format!("the log does not continue the last checkpoint: {why}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use ringway_protocol::{LeaseId, Level, QueueOptions};
+
+    use super::*;
+
+    #[test]
+    fn a_log_with_the_ends_of_leases_after_the_deletion_of_their_queue_is_whole() {
+        let options = QueueOptions { level: Level::Durable, ..QueueOptions::default() };
+        let config = StoreConfig::for_checkpoints(options, 1);
+        let (mut store, mut log) = (Store::new(config), Vec::new());
+        store.record_changes();
+        let [kept, deleted] =
+            ["kept", "deleted"].map(|name| store.declare(name, Some(options)).unwrap().0);
+        store.delete(deleted).unwrap();
+        store.append_changes(&mut log);
+        let (queue, lease) = (deleted.slot() as u32, LeaseId(1 << 32));
+        Change::Extended { queue, lease, ends_ns: 1 }.encode(&mut log);
+        Change::Released { queue, lease, first: 0, count: 1 }.encode(&mut log);
+
+        let read = |_, out: &mut Vec<u8>| io::Write::write_all(out, &log);
+        for slice_bytes in [1, u64::MAX / 2] {
+            let replay = Replay::new(config, 1, &read);
+            let queues = replay.write_state(slice_bytes, &mut |_| Ok(()), &mut |_, _| ());
+            assert_eq!(queues.unwrap(), [kept]);
+        }
+    }
+}

@@ -2,7 +2,7 @@
 //! The memory is freed over several turns, each of which does a limited amount of work.
 
 use ringway_protocol::request::{GroupFlags, Start, Take};
-use ringway_protocol::{Attribute, Code, GroupId, QueueId, QueueOptions};
+use ringway_protocol::{Attribute, Code, GroupId, Level, QueueId, QueueOptions};
 use ringway_queue::limits::{DELETED_PER_CALL_MAX, EXPIRED_PER_CALL_MAX, PURGED_PER_CALL_MAX};
 use ringway_queue::origin::Origin;
 use ringway_queue::{Answer, Asked, Stored, Taken};
@@ -164,4 +164,28 @@ fn a_take_finds_the_message_behind_many_expired_ones() {
     stage.put(queue, &["new"]);
     assert_eq!(stage.payloads(queue, 10), ["new"]);
     assert_eq!(stage.figures(queue, ["expired", "messages"]), [100_000, 1]);
+}
+
+#[test]
+fn the_log_of_a_deleted_queue_is_applied_although_its_leases_have_ended_later() {
+    let mut stage = Stage::durable();
+    stage.store.record_changes();
+    let options = QueueOptions { lease_ms: 1_000, level: Level::Durable, ..Default::default() };
+    let queue = stage.declare("q", options);
+    fill(&mut stage, queue, 5);
+    (0..5_000).for_each(|_| assert_eq!(stage.take(queue, 1).1.len(), 1));
+    stage.store.delete(queue).unwrap();
+    let (mut before, mut after) = (Vec::new(), Vec::new());
+    stage.store.append_changes(&mut before);
+    stage.now.ns += 2_000_000_000;
+    run_turns(&mut stage, |_| ());
+    stage.store.append_changes(&mut after);
+    assert!(after.is_empty(), "the deletion includes the ends of the leases");
+
+    let next = stage.declare("q", options);
+    stage.put(next, &["next"]);
+    stage.store.append_changes(&mut after);
+    let mut follower = Stage::durable().store;
+    follower.apply(&[before, after].concat()).unwrap();
+    assert_eq!((follower.queues(), follower.messages()), (1, 1));
 }

@@ -26,6 +26,7 @@ use crate::state::leases::{End, GRACE_NS, Lease};
 use crate::state::subscriptions::Leaving;
 use crate::state::waits::{AskerName, Asks, Place, Wait};
 use crate::store::Store;
+use crate::trials::step;
 
 /// Ending this many messages of a lease counts as much work as ending one more lease.
 const MESSAGES_PER_ENDING: u32 = 64;
@@ -118,7 +119,7 @@ impl Store {
     /// Continues to end the leases of subscriptions that have ended. Must be called once in each
     /// turn.
     pub(crate) fn end_leaving(&mut self, now: Now) {
-        self.endings_left = ENDINGS_PER_CALL_MAX;
+        self.endings_left = step(ENDINGS_PER_CALL_MAX);
         while self.endings_left > 0
             && let Some(leaving) = self.leaving.pop_front()
         {

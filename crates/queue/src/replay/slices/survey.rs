@@ -305,7 +305,9 @@ impl<'a> Survey<'a> {
             queue.ids.set_limits(&options, step.position);
             return self.queues.insert(step.slot, queue).map_or(Ok(()), |_| Err(UNFIT));
         }
-        let queue = self.queues.get_mut(&step.slot).ok_or(UNFIT)?;
+        let Some(queue) = self.queues.get_mut(&step.slot) else {
+            return step.change.without_queue();
+        };
         let mut add_chunk = |id, offset: u64, length: u64, total| {
             let (blob, end) = (self.blobs.entry(id).or_default(), offset.saturating_add(length));
             if length == 0 && total == DROPPED {
