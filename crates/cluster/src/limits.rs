@@ -101,6 +101,9 @@ pub const APPENDS_IN_FLIGHT_MAX: usize = 64;
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 64;
 /// Bytes that wait for the disk, after which a node accepts no more entries.
 pub const UNWRITTEN_BYTES_MAX: usize = 32 << 20;
+/// These bytes, and those that a follower has not answered, also get no more than this fraction of
+/// the memory budget, but at least a piece.
+pub const BUFFERED_DIVISOR: u64 = 16;
 /// Steps by which log files grow or shrink in one job: enough to fill a whole file with zeros.
 pub const TENDED_STEPS_MAX: usize = 32;
 /// Bytes of written entries that stay in memory for slow followers. Older ones are read again.
@@ -161,3 +164,8 @@ pub const HANDSHAKES_MAX: usize = 256;
 pub const UNCONFIRMED: Duration = Duration::from_secs(3);
 /// Bytes of the secret at least, so that a recorded proof does not help to guess it.
 pub const SECRET_BYTES_MIN: usize = 16;
+
+/// Returns the limit of a buffer for entries under a memory budget.
+pub fn buffered_bytes(usual: usize, budget: u64) -> usize {
+    (budget / BUFFERED_DIVISOR).clamp(PIECE_BYTES as u64, usual as u64) as usize
+}

@@ -231,7 +231,7 @@ impl Node {
                 && roster.cluster != 0
                 && restored::is_restored(&folder)?,
             writes_at_start: log.files.writes,
-            core: consensus::start(id, log),
+            core: consensus::start(id, log, config.archive.budget()),
             standby: standby::Standby::new(config.run),
             known: leading::Known::default(),
             leading: None,

@@ -4,7 +4,7 @@
 //! next file is always being prepared. The archive lets both files grow.
 
 use crate::jobs::{Job, Write};
-use crate::limits::{REPEAT_TICKS, STALLED_TICKS, UNWRITTEN_BYTES_MAX};
+use crate::limits::{REPEAT_TICKS, STALLED_TICKS, UNWRITTEN_BYTES_MAX, buffered_bytes};
 use bytes::Bytes;
 use raft::eraftpb::HardState;
 use ringway_shards::storage::StorageError;
@@ -106,8 +106,8 @@ impl Files {
     }
 
     /// Returns how many more bytes should be queued at most.
-    pub fn room(&self) -> usize {
-        UNWRITTEN_BYTES_MAX.saturating_sub(self.queued_bytes)
+    pub fn room(&self, budget: u64) -> usize {
+        buffered_bytes(UNWRITTEN_BYTES_MAX, budget).saturating_sub(self.queued_bytes)
     }
 
     /// Returns the bytes of the entries that are queued or being written.

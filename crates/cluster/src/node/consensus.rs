@@ -2,7 +2,9 @@
 //! is held back until the write is synced. A leader sends entries while it writes them itself.
 
 use super::Node;
-use crate::limits::{APPEND_BYTES, APPENDS_IN_FLIGHT_MAX, ELECTION_TICKS, MAJORITY_TICKS};
+use crate::limits::{
+    APPEND_BYTES, APPENDS_IN_FLIGHT_MAX, ELECTION_TICKS, MAJORITY_TICKS, buffered_bytes,
+};
 use crate::log::Log;
 use crate::refusals;
 use crate::wire::{Body, Raft};
@@ -20,7 +22,8 @@ pub struct Held {
 }
 
 /// Creates a core that continues with a log.
-pub fn start(id: u64, log: Log) -> RawNode<Log> {
+pub fn start(id: u64, log: Log, budget: u64) -> RawNode<Log> {
+    let in_flight_bytes = buffered_bytes(APPENDS_IN_FLIGHT_MAX * APPEND_BYTES as usize, budget);
     let config = Config {
         id,
         applied: log.state.commit,
@@ -29,7 +32,7 @@ pub fn start(id: u64, log: Log) -> RawNode<Log> {
         check_quorum: true,
         pre_vote: true,
         max_size_per_msg: APPEND_BYTES,
-        max_inflight_msgs: APPENDS_IN_FLIGHT_MAX,
+        max_inflight_msgs: in_flight_bytes / APPEND_BYTES as usize,
         // Followers learn the commit index with the next entry or heartbeat.
         skip_bcast_commit: true,
         ..Config::default()
@@ -60,7 +63,7 @@ impl Node {
             {
                 self.exclude(refusals::OUTDATED);
             }
-            MessageType::MsgAppend if self.log().files.room() == 0 => {}
+            MessageType::MsgAppend if self.log().files.room(self.config.archive.budget()) == 0 => {}
             _ if self.bars(&message) => {}
             // Each would let the core add another append.
             MessageType::MsgHeartbeatResponse
@@ -143,7 +146,7 @@ impl Node {
     pub(super) fn restart_core(&mut self) {
         let log = std::mem::take(self.core.mut_store());
         self.roster = log.roster_at(log.state.commit);
-        self.core = start(self.id(), log);
+        self.core = start(self.id(), log, self.config.archive.budget());
         self.held.clear();
     }
 

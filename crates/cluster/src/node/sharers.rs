@@ -92,7 +92,8 @@ impl Node {
         }
         let (first, term) = (self.core.raft.raft_log.last_index() + 1, self.core.raft.term);
         let pauses = self.leading.as_ref().is_some_and(|leading| leading.pause != 0);
-        let (mut room, mut has_more) = (self.log().files.room(), self.have_all_begun() && !pauses);
+        let mut room = self.log().files.room(self.config.archive.budget());
+        let mut has_more = self.have_all_begun() && !pauses;
         let mut entries = Vec::new();
         while room > 0 && std::mem::take(&mut has_more) {
             for sharer in &mut self.layouts.sharers {

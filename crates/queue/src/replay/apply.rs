@@ -319,6 +319,7 @@ impl Store {
         name: &str,
         last_incarnation: u16,
     ) {
+        self.prepare_for_group(slot);
         let groups = &mut self.catalog.at_mut(slot).groups;
         let group = GroupNumber(group.0.into());
         match groups.get(group.index()) {

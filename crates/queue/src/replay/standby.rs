@@ -59,6 +59,18 @@ impl Store {
         }
     }
 
+    /// Shrinks the table of keys before a further group copies its size. The leader has admitted
+    /// the group by its own table, which it may have shrunk or restored since a burst.
+    pub(super) fn prepare_for_group(&mut self, slot: u32) {
+        let queue = self.catalog.at_mut(slot);
+        if self.segments.changes.is_standby && queue.has_sparse_keys() {
+            queue.renumber_keys(&mut self.segments, &mut self.discarded);
+            while !self.discarded.is_empty() {
+                self.discarded.free_some();
+            }
+        }
+    }
+
     /// Does the work on the indexes that consecutive changes of a queue share.
     pub(super) fn complete_index(&mut self, slot: u32) {
         let Some(queue) = self.catalog.find(slot) else { return };

@@ -9,6 +9,9 @@ use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
 use crate::state::queue::Queue;
 
+/// So many unused slots cost a group too little to number the keys again.
+const SPARE_SLOTS: u64 = 1_024;
+
 impl Queue {
     /// Returns the number of slots in the largest table of keys.
     #[inline]
@@ -16,6 +19,15 @@ impl Queue {
         let Some(keys) = &self.keys else { return 0 };
         let places = self.groups.iter().map(|(_, group)| group.keys.aside.places.slots());
         places.fold(keys.names.slots(), usize::max)
+    }
+
+    /// Returns true if the keys of the queue's messages fill less than half of its table.
+    pub fn has_sparse_keys(&self) -> bool {
+        let behind = self.groups.iter().map(|(_, group)| group.keys.blocked_messages).max();
+        let keys_max = self.logs.live().saturating_sub(behind.unwrap_or(0));
+        self.keys
+            .as_ref()
+            .is_some_and(|keys| keys.names.slots() as u64 > 2 * keys_max + SPARE_SLOTS)
     }
 
     /// Visits each message that is not gone.

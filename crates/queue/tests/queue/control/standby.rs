@@ -85,3 +85,28 @@ fn a_standby_forgets_the_keys_of_a_burst_when_its_leader_does() {
     let bytes = needed(&mut shop).saturating_sub(before);
     assert!(bytes < 10 * u64::from(MESSAGES), "{bytes} bytes for a group with 100 messages");
 }
+
+#[test]
+fn new_groups_of_a_standby_do_not_pay_for_the_keys_of_a_burst() {
+    let mut shop = Shop::new("");
+    for key in (0..2 * MESSAGES).map(|it| it.to_string()) {
+        shop.put("p", &[Attribute::Key(key.as_bytes())], 1).unwrap();
+    }
+    // The last keys stay, and no put follows.
+    for _ in 1..2 * MESSAGES / 500 {
+        let (lease, _) = shop.take(500);
+        assert_eq!(shop.stage.ack(shop.queue, lease, &[(0, 500)]).settled, 500);
+    }
+    for name in (0..20).map(|it| format!("group-{it}")) {
+        let (start, flags, now) = (Start::Earliest, GroupFlags::default(), shop.stage.now);
+        shop.stage.store.create_group(shop.queue, &name, start, flags, now).unwrap();
+    }
+    shop.end_entry();
+    let mut standby = Stage::durable().store;
+    standby.stand_by();
+    shop.entries().iter().for_each(|changes| standby.apply(changes).unwrap());
+    standby.count_all();
+    let bytes = standby.needed_bytes(shop.queue).unwrap();
+    // With the slots of the burst, each group would need 16 bytes for each of its keys.
+    assert!(bytes < 5 * 16 * 2 * u64::from(MESSAGES), "{bytes} bytes for 21 groups");
+}
