@@ -61,9 +61,13 @@ impl Store {
         }
         let copy = |one: &Piece| self.segments[one.segment].record(one.offset).to_vec();
         let copies = Vec::from_iter(letters.iter().map(|(_, one)| copy(one)));
-        for ((place, one), copy) in letters.iter().zip(copies) {
+        for (index, ((place, one), copy)) in letters.iter().zip(copies).enumerate() {
             let (letter, _) = record::first(&copy).expect("a stored record is whole");
-            self.put_moved(queue, &letter, Return { redrive: true, to_origin: true }, now)?;
+            match self.put_moved(queue, &letter, Return { redrive: true, to_origin: true }, now) {
+                // The job that has just returned uses the id now.
+                Err(why) if index > 0 && why.code == Code::Conflict => continue,
+                moved => moved?,
+            };
             self.remove(*place, [one.sequence].into_iter())?;
         }
         Ok(!letters.is_empty())

@@ -33,3 +33,11 @@ fn no_request_stops_the_server_or_its_next_start() {
         assert!(reports.iter().any(|report| report.tally.contains_key(event)), "no {event}");
     }
 }
+
+#[test]
+fn a_retry_that_returns_one_of_several_letters_is_no_refusal() {
+    WEIGH.get_or_init(|| |call| allocation_counter::measure(call).bytes_current.unsigned_abs());
+    let options = Options { requests: true, ..Options::default() };
+    let report = run(130_139, options).unwrap_or_else(|failure| panic!("{failure}"));
+    assert!(report.tally.contains_key("refusals that changed nothing"));
+}
