@@ -162,12 +162,17 @@ fn completions(shell: Shell) -> Outcome {
 }
 
 /// Words count in any letter case, and an empty variable of the environment as none: that is what
-/// scripts and containers make of one that is not set. An empty token is an error all the same, or
-/// a server would be open where its secret was not found.
+/// scripts and containers make of one that is not set. What protects a server is an error all the
+/// same, or it would be open where its secret was not found.
 fn forgiving(command: clap::Command) -> clap::Command {
+    let protections: &[&str] = match command.get_name() {
+        "serve" => &["token", "token_file", "users", "cert", "key", "client_ca", "audit_log"],
+        _ => &["token"],
+    };
     let is_empty = |argument: &clap::Arg| {
         let value = argument.get_env().and_then(std::env::var_os);
-        value.is_some_and(|value| value.is_empty()) && argument.get_id() != "token"
+        value.is_some_and(|value| value.is_empty())
+            && !protections.contains(&argument.get_id().as_str())
     };
     let forgive = |argument: clap::Arg| {
         let has_value = argument.get_action().takes_values();

@@ -101,8 +101,8 @@ enum Verb {
         /// Where the new one goes: an empty directory, or one that does not exist
         #[arg(long, value_name = "NEW")]
         to: PathBuf,
-        /// The largest damage that is corrected with no other evidence than a checksum
-        #[arg(long, value_name = "SIZE", default_value = "bit")]
+        /// The largest damage to correct by a checksum alone, which can rarely give wrong bytes
+        #[arg(long, value_name = "SIZE", default_value = "nothing")]
         trust: Trusted,
     },
     /// Change the number of partitions of a stopped server's directory
@@ -484,7 +484,7 @@ fn recover(directory: &Path, target: &Path, trust: Trusted, json: bool) -> Print
     let report = files.map(|files| check_groups(corrected, &split, files.check()));
     let Some(report) = report.filter(|report| report.damages.is_empty()) else {
         let remedy = "if other hosts have the queues, join them with an empty directory; otherwise \
-            repair each subdirectory group-N, which gives a single server with its queues";
+            try `--trust bit`, or repair each subdirectory group-N into a single server";
         return Err(Failure::usage("this is a host of a split cluster", remedy));
     };
     let mut repaired = repair.copy().map_err(failed)?;
@@ -496,6 +496,12 @@ fn recover(directory: &Path, target: &Path, trust: Trusted, json: bool) -> Print
 fn print_repair(repaired: &Repaired, target: &Path, content: &str, json: bool) -> Printed {
     let Repaired { damages, corrected, losses, incomplete, queues, messages, .. } = repaired;
     let (sentences, lost): (Vec<_>, Vec<_>) = losses.iter().map(describe).unzip();
+    let outcome = if losses.is_empty() && incomplete.is_empty() {
+        Ok(())
+    } else {
+        let why = format!("{} was written, but not everything could be saved", target.display());
+        Err(Failure::failed(why, "read the report before you serve it"))
+    };
     if json {
         print_document(&json!({
             "damaged": damage_documents(damages),
@@ -505,7 +511,7 @@ fn print_repair(repaired: &Repaired, target: &Path, content: &str, json: bool) -
             "queues": split_of(target).is_none().then_some(queues),
             "messages": messages,
         }))?;
-        return Ok(Ok(()));
+        return Ok(outcome);
     }
     let mut lines = Vec::from_iter(damages.iter().map(place).chain(sentences));
     if !incomplete.is_empty() {
@@ -525,7 +531,7 @@ fn print_repair(repaired: &Repaired, target: &Path, content: &str, json: bool) -
     let messages = several(*messages, "message");
     lines.push(format!("{} has {content} with {messages}\n", target.display()));
     print(lines.join("\n").as_bytes())?;
-    Ok(Ok(()))
+    Ok(outcome)
 }
 
 /// Returns a loss as a sentence and as a document.

@@ -55,7 +55,7 @@ enum Verb {
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
     },
-    /// Start an instance, or find the one with this id
+    /// Start an instance, or find the one with this id and input
     Start(start::StartArguments),
     /// Show the steps of an instance, with attempts, times and results
     Show(Instance),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bridge::Verdict;
 use crate::message::Message;
+use crate::queue::Found;
 use crate::settings::Bridge;
 
 /// A bridge that has had work for so long without any progress is stalled.
@@ -31,6 +32,9 @@ pub struct Status {
     rejected: AtomicU64,
     errors: AtomicU64,
     now: Mutex<Moment>,
+    /// Where the group of the source and the queue of the target were found.
+    pub group: Found,
+    pub queue: Found,
 }
 
 #[derive(Debug)]
@@ -93,6 +97,8 @@ impl Status {
             rejected: AtomicU64::new(0),
             errors: AtomicU64::new(0),
             now: Mutex::new(now),
+            group: Found::default(),
+            queue: Found::default(),
         }
     }
 

@@ -58,9 +58,9 @@ pub fn export(ExportArguments { prefix, session }: ExportArguments) -> Outcome {
             file += &piece;
         }
         if file.is_empty() {
-            ringway_command::remark!(
-                "no queue was exported: there is none, or this user has no permission for any"
-            );
+            let why =
+                "no queue was exported: there is none, or this user has no permission for any";
+            return Err(Failure::failed(why, "check the prefix and the user"));
         }
         if session.json {
             session.document(&json!({ "definitions": file }))

@@ -58,7 +58,8 @@ impl Administered for Remote<'_, Client> {
         (_, letters): (&str, QueueId),
         (name, value): (&str, &str),
     ) -> Result<u64, Error> {
-        Ok(self.0.redrive(letters, Some(HeaderFilter { name, value: value.as_bytes() }))?.moved)
+        let moved = self.0.redrive(letters, Some(HeaderFilter { name, value: value.as_bytes() }));
+        Ok(moved.or_else(ringway_client::Error::allow_partial)?.moved)
     }
 }
 

@@ -98,7 +98,7 @@ fn a_server_without_a_directory_has_queues_in_memory_only() {
     assert_eq!(shown(&server, "jobs"), "memory");
     assert_eq!(put(&server, "jobs"), "put 1 message to jobs, acknowledged in memory\n");
     let refused = server.queue(&["declare", "safe", "--level", "durable"]);
-    assert!(refused.code == Some(1) && refused.stderr.contains("--data"), "{refused:?}");
+    assert!(refused.code == Some(1) && refused.stderr.contains("--in-memory"), "{refused:?}");
 }
 
 #[test]

@@ -300,7 +300,7 @@ fn a_purge_and_a_move_name_the_messages_for_later() {
     assert!(purged.stderr.contains("1501 messages for later: --all"), "{purged:?}");
     server.queue(&["declare", "other"]).well();
     let moved = server.queue(&["move", "jobs", "other"]);
-    assert!(moved.stderr.contains("1501 messages for later: only ready"), "{moved:?}");
+    assert!(moved.stderr.contains("1501 messages, leased or for later"), "{moved:?}");
     assert_eq!(
         json(&server.queue(&["purge", "jobs", "--yes", "--all", "--json"]).well())["messages"],
         1_501

@@ -123,7 +123,7 @@ fn leases_run_out_on_a_parked_plane(client: &mut Client) {
     assert_eq!((message.record.payload, message.deliveries), (&b"again"[..], 2));
     let waited = started.elapsed();
     assert!(waited > Duration::from_millis(250) && waited < Duration::from_secs(10), "{waited:?}");
-    let late = client.ack(&first, &[first.all()]).expect("answered");
+    let late = client.ack(&first, &[first.all()]).unwrap_err().allow_late().expect("it is late");
     assert_eq!((late.settled, late.stale), (0, 1));
     assert_eq!(client.ack(&second, &[second.all()]).expect("answered").settled, 1);
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ringway_client::tokio::{Client, Subscription};
 use ringway_client::{
-    Attribute, Code, DeadLetter, Failed, GroupFlags, Outcome, QueueId, Range, Retry, Start,
+    Attribute, Code, DeadLetter, Error, Failed, GroupFlags, Outcome, QueueId, Range, Retry, Start,
     SubscribeOptions, Taken,
 };
 use tokio::task::JoinSet;
@@ -62,15 +62,12 @@ impl Source {
             }
             _ => trouble(error),
         })?;
-        let group = match client.group(queue, &bridge.group).await {
-            Err(error) if error.code() == Some(Code::NoSuchGroup) => {
-                let flags = GroupFlags::default();
-                client.create_group(queue, &bridge.group, Start::Earliest, flags).await
-            }
-            found => found,
-        };
+        let create =
+            client.create_group(queue, &bridge.group, Start::Earliest, GroupFlags::default());
+        let found = client.group(queue, &bridge.group).await;
+        let group = status.group.or_create(&client, found, create).await?;
         let options = SubscribeOptions {
-            group: group.map_err(trouble)?,
+            group,
             // The next batch is on its way while this one is written.
             messages: 2 * MESSAGES_MAX as u32,
             bytes: 2 * BYTES_MAX as u32,
@@ -176,7 +173,8 @@ impl Reader {
                 if self.queue.ends_with(".dead") {
                     let failed = Failed { error, retry: Retry::After(AGAIN), ..Failed::default() };
                     let outcome = Outcome::Failed(failed);
-                    self.client.finish(taken, message.range(), &outcome).await.map_err(trouble)?;
+                    let failed = self.client.finish(taken, message.range(), &outcome).await;
+                    failed.or_else(Error::allow_late).map_err(trouble)?;
                     continue;
                 }
                 let (queue, group, reason) = (&*self.queue, &*self.group, "rejected");
@@ -190,7 +188,8 @@ impl Reader {
             }
         }
         if !done.is_empty() {
-            self.client.ack(taken, &done).await.map_err(trouble)?;
+            // Late messages come again, and the target drops them as repeats if it can.
+            self.client.ack(taken, &done).await.or_else(Error::allow_late).map_err(trouble)?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ringway_client::tokio::Client;
-use ringway_client::{Batch, Code, Error, NewMessage, PutOutcome, QueueId, QueueOptions, REPLY_TO};
+use ringway_client::{Batch, Code, Error, NewMessage, PutOutcome, QueueId, QueuePatch, REPLY_TO};
 
 use super::{connect, trouble};
 use crate::bridge::{self, Trouble, Verdict};
@@ -14,7 +14,7 @@ use crate::settings::Bridge;
 use crate::status::Status;
 
 /// How long a queue that the bridge creates remembers messages.
-const DEDUP_MS: u32 = 3_600_000;
+const DEDUP_MS: u64 = 3_600_000;
 /// Most messages with ids that a queue accepts together.
 const PUT_MAX: u32 = 4096;
 /// Room for the key and the headers of a dead letter beside its reason, in bytes.
@@ -30,17 +30,16 @@ pub struct Target {
 }
 
 impl Target {
-    pub async fn connect(bridge: &Bridge, name: &str, _: &Arc<Status>) -> Result<Self, Trouble> {
+    pub async fn connect(
+        bridge: &Bridge,
+        name: &str,
+        status: &Arc<Status>,
+    ) -> Result<Self, Trouble> {
         let client = connect(bridge).await?;
-        let queue = match client.open(name).await {
-            Err(error) if error.code() == Some(Code::NoSuchQueue) => {
-                // In one request, so that no queue without deduplication remains if this fails.
-                let options = QueueOptions { dedup_ms: DEDUP_MS, ..QueueOptions::default() };
-                client.declare(name, Some(options)).await
-            }
-            found => found,
-        };
-        let queue = queue.map_err(trouble)?;
+        // In one request, so that no queue without deduplication remains if this fails.
+        let options = QueuePatch::new().with("dedup_ms", DEDUP_MS);
+        let create = async { Ok(client.declare_with(name, &options).await?.0) };
+        let queue = status.queue.or_create(&client, client.open(name).await, create).await?;
         Ok(Self { client, queue, name: name.to_owned() })
     }
 
@@ -103,15 +102,17 @@ impl Target {
         let queue = queue.map_err(trouble)?;
         let put = match message.payload.len() > SHORT_BYTES {
             true => {
-                let letter = self.letter(message, &text, b"");
+                let letter = self.letter(message, &text, Some(b""));
                 self.client.put_long(queue, &letter, &message.payload).await.map(drop)
             }
-            false => self.put_one(queue, &self.letter(message, &text, &message.payload)).await,
+            false => {
+                self.put_one(queue, &self.letter(message, &text, Some(&message.payload))).await
+            }
         };
         match put {
             Err(error) if is_refused_for_good(&error, &[]) => {
                 let bytes = message.payload.len().to_string();
-                let letter = self.letter(message, &text, b"").header("ringway-lost-bytes", bytes);
+                let letter = self.letter(message, &text, None).header("ringway-lost-bytes", bytes);
                 self.put_one(queue, &letter).await
             }
             put => put,
@@ -126,12 +127,17 @@ impl Target {
         self.client.put_batch(queue, &one).await.map(drop)
     }
 
-    fn letter<'a>(&self, message: &'a Message, error: &str, payload: &'a [u8]) -> NewMessage<'a> {
+    fn letter<'a>(
+        &self,
+        message: &'a Message,
+        error: &str,
+        payload: Option<&'a [u8]>,
+    ) -> NewMessage<'a> {
+        let (is_whole, payload) = (payload.is_some(), payload.unwrap_or_default());
         let short = |text: &str| text[..text.floor_char_boundary(400)].to_owned();
         let mut letter = NewMessage::new(payload)
             .header("ringway-reason", "rejected")
             .header("ringway-error", short(error))
-            .header("ringway-queue", self.name.clone())
             .header("ringway-source", short(&message.id));
         let (mut room, mut lost) = (KEPT_BYTES, 0);
         for (name, value) in message.key_header().into_iter().chain(message.all_headers()) {
@@ -147,13 +153,18 @@ impl Target {
         if let Some((name, value)) = message.created_header() {
             letter = letter.header(name, value);
         }
-        if lost > 0 { letter.header("ringway-lost-headers", lost.to_string()) } else { letter }
+        // Without the name of its queue, a redrive leaves an incomplete letter where it is.
+        match lost {
+            0 if is_whole => letter.header("ringway-queue", self.name.clone()),
+            0 => letter,
+            _ => letter.header("ringway-lost-headers", lost.to_string()),
+        }
     }
 }
 
 /// Whether the queue refuses a put of these messages however often it is tried.
 fn is_refused_for_good(error: &Error, messages: &[Message]) -> bool {
-    use Code::{InvalidOption, Malformed, TooLarge};
+    use Code::{Conflict, InvalidOption, Malformed, TooLarge};
     match error {
         // Only a reply address needs a permission of its own. A user who may not put at all gets
         // no dead letter stored either, so the messages wait for the operator.
@@ -161,7 +172,7 @@ fn is_refused_for_good(error: &Error, messages: &[Message]) -> bool {
             messages.iter().flat_map(|it| &it.headers).any(|(name, _)| name == REPLY_TO)
         }
         Error::Invalid(_) | Error::Refused { .. } => {
-            matches!(error.code(), Some(InvalidOption | Malformed | TooLarge))
+            matches!(error.code(), Some(Conflict | InvalidOption | Malformed | TooLarge))
         }
         _ => false,
     }

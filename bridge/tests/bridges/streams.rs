@@ -40,6 +40,29 @@ fn a_login_works_in_every_form_and_is_never_shown() {
 }
 
 #[test]
+fn a_known_job_id_stops_only_its_message_and_a_deleted_queue_stays_deleted() {
+    let (ringway, server) = (Server::ringway(), Server::nats());
+    let (nats, client) = (Nats::new(&server), ringway.client());
+    nats.create("IN", "in");
+    for payload in ["first", "other"] {
+        nats.publish("in", payload, &[("ringway-id", "7")]);
+    }
+    nats.publish("in", "last", &[]);
+    let place = format!("nats://{}/in", server.address);
+    let bridge = Bridge::start(&ringway, &place, "queue:orders", &[]);
+    bridge.wait_for(3);
+    assert_eq!(take_all(&client, "orders", 2), ["first", "last"]);
+    assert_eq!(take_all(&client, "orders.dead", 1), ["other"]);
+
+    client.delete(client.open("orders").unwrap()).unwrap();
+    nats.publish("in", "waits", &[]);
+    until("it has connected again", || bridge.report().to_string().contains("was deleted"));
+    assert!(client.open("orders").is_err());
+    client.declare("orders", None).unwrap();
+    assert_eq!(take_all(&client, "orders", 1), ["waits"]);
+}
+
+#[test]
 fn a_reply_queue_without_permission_stops_only_its_message() {
     let ringway = Server::ringway_with(|program, folder| {
         let create = "token create bridge --put orders --administer orders --users users.toml";

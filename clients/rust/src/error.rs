@@ -4,10 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringway_protocol::reply::Published;
+use ringway_protocol::reply::{Published, Settlement};
 use ringway_protocol::{Code, Rejection};
 
 use crate::wire::certificates::is_half_renewed;
+use crate::{MovedAll, Transferred};
 
 /// Why a request has no result.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -75,6 +76,20 @@ pub enum Error {
     /// ones have stored it, and would store a repeat again.
     #[error("of {} bound queues, {} refused and {} stored it", .0.matched, .0.refused, .0.stored)]
     PublishRefused(Published),
+    /// Messages were not settled, because their lease had ended or they were settled before. The
+    /// other ones are settled.
+    #[error(
+        "the lease has ended, or the message was settled before: this request settled {} of {}",
+        .0.settled,
+        .0.settled.saturating_add(.0.stale).saturating_add(.0.unknown)
+    )]
+    Late(Settlement),
+    /// A transfer between two shards has put its results, but was too late to acknowledge.
+    #[error("the results were put, but the lease had ended: its messages come again")]
+    TransferLate(Box<Transferred>),
+    /// A move or a redrive has left messages, for example because their target is full or paused.
+    #[error("{} messages have moved, and {} had to stay", .0.moved, .0.refused)]
+    MoveRefused(MovedAll),
     /// The server read the request and did not carry it out.
     #[error("{sentence} (code {}: {})", *code as u16, code.remedy())]
     Refused {
@@ -123,6 +138,7 @@ impl Error {
             Error::Connect { .. } | Error::NotRingway { .. } | Error::NoGreeting { .. } => false,
             Error::Refused { .. } | Error::Invalid(_) => false,
             Error::Unheard | Error::PublishRefused(_) => false,
+            Error::Late(_) | Error::TransferLate(_) | Error::MoveRefused(_) => false,
             Error::Unusable(_) | Error::Source(_) | Error::JobFailed { .. } => false,
         }
     }
@@ -134,6 +150,7 @@ impl Error {
             Error::Invalid(_) | Error::Source(_) | Error::JobFailed { .. } => false,
             Error::NoAnswer { .. } | Error::Timeout { .. } => false,
             Error::Unheard | Error::PublishRefused(_) => false,
+            Error::Late(_) | Error::TransferLate(_) | Error::MoveRefused(_) => false,
             _ => true,
         }
     }
@@ -143,7 +160,31 @@ impl Error {
         match self {
             Error::Refused { code, .. } | Error::Goodbye { code, .. } => Some(*code),
             Error::Invalid(rejection) => Some(rejection.code),
+            Error::Late(_) | Error::TransferLate(_) => Some(Code::Stale),
             _ => None,
+        }
+    }
+
+    /// Turns [`Error::Late`] into its counts, for a program that accepts late settlements:
+    /// `client.ack(&taken, &ranges).or_else(Error::allow_late)?`.
+    ///
+    /// # Errors
+    /// Any other error.
+    pub fn allow_late(self) -> Result<Settlement, Error> {
+        match self {
+            Error::Late(settlement) => Ok(settlement),
+            other => Err(other),
+        }
+    }
+
+    /// Turns [`Error::MoveRefused`] into its counts, for a program that accepts a partial move.
+    ///
+    /// # Errors
+    /// Any other error.
+    pub fn allow_partial(self) -> Result<MovedAll, Error> {
+        match self {
+            Error::MoveRefused(moved) => Ok(moved),
+            other => Err(other),
         }
     }
 
@@ -170,6 +211,7 @@ impl Error {
                 matches!(code, Code::Draining | Code::TooManyConnections | Code::Overloaded)
             }
             Error::NotRingway { .. } | Error::Invalid(_) | Error::JobFailed { .. } => false,
+            Error::Late(_) | Error::TransferLate(_) | Error::MoveRefused(_) => false,
             _ => true,
         }
     }

@@ -211,7 +211,7 @@ impl Client {
 
     /// Puts messages together: all of them or none.
     pub async fn put(&self, queue: &str, messages: &[NewMessage<'_>]) -> Result<Placed, Error> {
-        messages.iter().try_for_each(NewMessage::check_id)?;
+        messages.iter().try_for_each(|it| it.check_id().and(it.check_ttl()))?;
         let messages = messages.iter().map(words::message).collect();
         let request = proto::IngestRequest { queue: queue.to_owned(), messages };
         let held = self.pool.options.held_timeout;

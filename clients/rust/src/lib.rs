@@ -23,12 +23,11 @@
 //!
 //! # When the server is started again
 //!
-//! A server with a data directory (`ringway serve --data`) restores its queues. Ids and leases stay
-//! valid, and the client only connects again.
+//! A server restores its queues. Ids and leases stay valid, and the client only connects again.
 //!
-//! Without one, a restarted server knows neither the queues nor the ids of its predecessor. The
-//! client restores each queue that it opened or declared when it is used next: it declares or opens
-//! the queue as before, creates its groups and bindings again, and repeats the request. Old ids
+//! With `--in-memory`, a restarted server knows neither the queues nor the ids of its predecessor.
+//! The client restores each queue that it opened or declared when it is used next: it declares or
+//! opens the queue, repeats its other declarations for it, and then the request. Old ids
 //! keep working in this client. Other clients, and programs that stored an id, have to open the
 //! queue by name. Leases end with their server: acknowledging one settles nothing, and the returned
 //! counts say so.

@@ -201,6 +201,15 @@ impl<'a> NewMessage<'a> {
         str::from_utf8(id).ok().filter(|id| !id.starts_with(CHOSEN))
     }
 
+    /// Refuses a time to live of 0, which gRPC cannot tell from none.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn check_ttl(&self) -> Result<(), Error> {
+        if self.ttl_ms == Some(0) {
+            return Err(invalid(Code::InvalidOption, "a time to live is at least 1 ms"));
+        }
+        Ok(())
+    }
+
     /// Refuses an id that the server would silently replace.
     pub(crate) fn check_id(&self) -> Result<(), Error> {
         if self.has_reserved_id {

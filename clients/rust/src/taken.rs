@@ -1,5 +1,6 @@
 //! [`Taken`]: messages that a take or a subscription delivered.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ringway_protocol::record;
 use ringway_protocol::reply::{Run, Settlement};
 use ringway_protocol::request::Range;
-use ringway_protocol::{Code, LeaseId, QueueId, Record, Reply};
+use ringway_protocol::{Code, LeaseId, QueueId, Record, Reply, Tags};
 
 use crate::error::{Error, invalid};
 use crate::link::hub::understand;
@@ -32,6 +33,9 @@ pub struct Taken {
     frame: Vec<u8>,
     records_at: usize,
     count: u32,
+    /// Whether a record refers to a blob, and the blobs that were loaded, by index.
+    pub(crate) has_blobs: bool,
+    pub(crate) blobs: BTreeMap<u32, Vec<u8>>,
     tracker: Tracker,
 }
 
@@ -88,6 +92,8 @@ impl Default for Taken {
             frame: Vec::new(),
             records_at: 0,
             count: 0,
+            has_blobs: false,
+            blobs: BTreeMap::new(),
             tracker: Tracker::default(),
         }
     }
@@ -140,12 +146,14 @@ impl Taken {
     /// Reads the delivery from a reply and keeps the reply's buffer. Returns the previous buffer.
     pub(crate) fn fill(&mut self, queue: QueueId, frame: Vec<u8>) -> Result<Vec<u8>, Error> {
         (self.count, self.tracker) = (0, Tracker::default());
-        let Self { runs, .. } = self;
+        self.blobs.clear();
+        let Self { runs, has_blobs, .. } = self;
         let (lease, times, count, records) = understand(&frame, |reply| {
             let Reply::Delivery(delivery) = reply else { return None };
             runs.clear();
             runs.extend(delivery.runs());
             let records = delivery.records.map_or(0, |records| records.as_bytes().len());
+            *has_blobs = delivery.records.is_some_and(|it| it.tags().meets(Tags::BLOB));
             let times = (delivery.lease_ms, delivery.dropped);
             Some((delivery.lease, times, delivery.count(), records))
         })?;
@@ -170,6 +178,14 @@ impl Taken {
         self.tracker = Tracker(Some(Arc::new(tracked)));
     }
 
+    /// Notes the messages that a request has settled, also if it was late for others.
+    pub(crate) fn noting(&self, settled: Result<Settlement, Error>) -> Result<Settlement, Error> {
+        if let Ok(settlement) | Err(Error::Late(settlement)) = settled {
+            self.note(settlement);
+        }
+        settled
+    }
+
     /// Notes that messages were settled.
     pub(crate) fn note(&self, settlement: Settlement) {
         let Some(tracked) = &self.tracker.0 else { return };
@@ -191,6 +207,7 @@ impl Taken {
         let runs = vec![Run { first_sequence: sequence, count: 1, deliveries }];
         let mut one =
             Self { queue: self.queue, lease, lease_ms, runs, frame, count: 1, ..Self::default() };
+        one.blobs.extend(self.blobs.get(&message.index).map(|blob| (0, blob.clone())));
         if let Some(tracked) = &self.tracker.0 {
             tracked.settled.fetch_add(1, Ordering::Relaxed);
             one.track(
@@ -201,9 +218,9 @@ impl Taken {
         one
     }
 
-    /// Like [`Taken::message`], with an error for a wrong index.
+    /// Returns a message as it has arrived, or an error for a wrong index.
     pub(crate) fn named(&self, index: u32) -> Result<Message<'_>, Error> {
-        self.message(index).ok_or_else(|| {
+        self.with_offsets().nth(index as usize).map(|(message, _)| message).ok_or_else(|| {
             invalid(Code::InvalidOption, "the delivery has no message with this index")
         })
     }
@@ -250,7 +267,10 @@ impl Taken {
 
     /// The messages in the order of delivery.
     pub fn messages(&self) -> impl Iterator<Item = Message<'_>> {
-        self.with_offsets().map(|(message, _)| message)
+        self.with_offsets().map(|(message, _)| match self.blobs.get(&message.index) {
+            Some(blob) => message.with_blob(blob),
+            None => message,
+        })
     }
 
     /// The record at an offset from [`Taken::with_offsets`].

@@ -72,8 +72,9 @@ impl<L: Link> Flow<L> {
     }
 
     async fn define(&self, definition: &str) -> Result<u32, Error> {
-        self.queue.hub.declare(self.queue.name(), None).await?;
+        let queue = self.queue.hub.declare(self.queue.name(), None).await?;
         let defined: Defined = self.ask(&Ask::Define(definition.into())).await?;
+        self.queue.hub.directory.defined(queue, definition);
         Ok(defined.version)
     }
 
@@ -195,7 +196,7 @@ methods_of_both! {
     /// The current definition.
     fn definition(&self) -> Result<Defined, Error>;
 
-    /// Starts an instance. Returns false if there is one with this id.
+    /// Starts an instance. Returns false if there is one with this id and this input.
     fn start(&self, id: &str, input: &[u8]) -> Result<bool, Error>;
 
     /// Starts an instance whose steps have a tenant or a priority.

@@ -240,18 +240,14 @@ async fn act(
                 left => object!(ok, queue: name, removed: removed, dead_letters_left: left),
             }
         }
-        Action::Redrive => {
-            let (moved, refused) = queues.redrive(name).await?;
-            object!(ok, moved: moved, refused: refused)
-        }
+        Action::Redrive => object!(ok, moved: queues.redrive(name).await?, refused: 0),
         Action::Replay => {
-            let (moved, refused) =
-                Box::pin(queues.replay(name, browse::read_sequence(body)?)).await?;
-            object!(ok, moved: moved, refused: refused)
+            Box::pin(queues.replay(name, browse::read_sequence(body)?)).await?;
+            object!(ok, moved: 1, refused: 0)
         }
         Action::Remove => {
-            let sequence = browse::read_sequence(body)?;
-            object!(ok, queue: name, removed: queues.remove(name, sequence).await?)
+            queues.remove(name, browse::read_sequence(body)?).await?;
+            object!(ok, queue: name, removed: 1)
         }
         Action::Browse => browse::respond(queues, name, &browse::Wanted::read(body)?).await?,
         Action::Alter => {

@@ -15,7 +15,7 @@ use ringway_protocol::options::{
 use serde::{Deserialize, Serialize};
 
 use self::Type::{Choice, Count, Duration, Queue, Rate, Size, Switch};
-pub use self::choices::{attempts_ceiling, is_choice};
+pub use self::choices::{CHOSEN_DELIVERIES, attempts_ceiling, is_choice};
 use self::patch::Field;
 pub use self::patch::{Patch, Value};
 

@@ -9,7 +9,7 @@ mod options;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringway_jobs::Recurrence;
-use ringway_jobs::definition::{Definition, Patch, Value, is_choice};
+use ringway_jobs::definition::{CHOSEN_DELIVERIES, Definition, Patch, Value, is_choice};
 use ringway_jobs::queues::{self, CREATED, MODIFIED, Settings};
 use ringway_jobs::words::{
     Ask, Attributes, Defined, FullRule, FullSchedule, List, Page, Rule, to_json,
@@ -53,6 +53,9 @@ struct Queue {
     schedules: BTreeMap<String, Schedule>,
     #[serde(skip_serializing_if = "Option::is_none")]
     sqs: Option<Sqs>,
+    /// Whether a request has set `deliveries_max` to its built-in value.
+    #[serde(skip)]
+    has_chosen_deliveries: bool,
 }
 
 /// The settings that only SQS gives to a queue.
@@ -99,6 +102,7 @@ pub struct Change {
 
 enum Step {
     Declare(Patch),
+    Alter(Patch),
     Group(String, GroupOperation),
     Define(String),
     Bind(String),
@@ -144,7 +148,7 @@ pub async fn plan<S: Server>(server: &S, text: &str) -> Result<Vec<Change>, S::E
     }
     // Messages begin to flow only when all queues and groups exist.
     changes.sort_by_key(|change| match &change.step {
-        Step::Declare(it) => {
+        Step::Declare(it) | Step::Alter(it) => {
             u8::from(it.get("dead_letters").is_some_and(|to| *to != Value::from("")))
         }
         Step::Group(..) | Step::Define(_) | Step::Sqs(_) => 2,
@@ -163,6 +167,9 @@ impl Change {
         let queue = server.ask(Request::Open { name: &self.queue }, opened).await?;
         match &self.step {
             Step::Declare(_) => unreachable!("it needs no id"),
+            Step::Alter(options) => {
+                control(server, queue, &Ask::Alter(options.clone())).await.map(|IgnoredAny| ())
+            }
             Step::Group(name, operation) => {
                 server
                     .ask(Request::Group(ChangeGroup { queue, name, operation: *operation }), |_| {
@@ -247,7 +254,9 @@ async fn read<S: Server>(
     };
     // SQS does not serve spread queues.
     if !matches!(queue.options.get("spread"), Some(Value::Number(2..))) {
-        queue.sqs = Sqs::of(of_sqs(server, id).await?.settings);
+        let settings = of_sqs(server, id).await?.settings;
+        queue.has_chosen_deliveries = settings.labels.contains_key(CHOSEN_DELIVERIES);
+        queue.sqs = Sqs::of(settings);
     }
     if name.ends_with(SUFFIX) {
         let first = flows::Ask::List(flows::List { limit: 1, ..flows::List::default() });
@@ -343,7 +352,7 @@ impl Queue {
             ));
         } else if !changed.is_empty() {
             let text = format!("change queue {name}: {}", differences(&present.options, &wanted));
-            steps.push((text, Step::Declare(changed)));
+            steps.push((text, Step::Alter(changed)));
         }
         self.add_groups(name, &present, is_new, &mut steps);
         steps.extend(self.sqs.and_then(|it| it.step_from(name, present.sqs.unwrap_or_default())));

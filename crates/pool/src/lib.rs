@@ -107,7 +107,7 @@ pub struct WorkArguments {
     #[command(subcommand)]
     verb: Option<Verb>,
 
-    /// Name of the queue; it is created if there is none, or else awaited
+    /// Name of the queue; it is created if there is none at the start, and otherwise awaited
     #[arg(required_unless_present = "guard")]
     queue: Option<String>,
 

@@ -36,7 +36,8 @@ Examples:
   ringway queue publish orders.eu.paid - < lines --header source=import
   ringway queue publish alerts 'disk full' --priority 7
 
-Code 1 if no queue is bound to the name, or if any refused; the others have the messages then.";
+Code 1 if no queue is bound to the name, or if any refused; the others have the messages then. \
+--allow-unheard and --allow-partial accept these cases.";
 
 /// The arguments of `ringway queue bind` and `unbind`.
 #[derive(Args)]
@@ -143,7 +144,7 @@ pub fn publish(session: &mut Session, arguments: &PublishArguments) -> Outcome {
     };
     let remedy = match matched {
         0 => "bind one with `ringway queue bind`, or add --allow-unheard",
-        _ => "the others refused: see with `ringway queue stat` whether they are full or paused",
+        _ => "the others are full or paused, or know an id with another message",
     };
     if refused > 0 && !arguments.allow_partial || stored == 0 && !arguments.allow_unheard {
         session.json.then(|| session.document(&document)).transpose()?;

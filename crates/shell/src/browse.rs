@@ -110,6 +110,9 @@ pub fn peek(session: &mut Session, arguments: &PeekArguments) -> Outcome {
                 browsed.standing.sequence
             );
         }
+        if found.iter().any(|it| left_out(it).is_some()) {
+            return Err(Failure::said());
+        }
     }
     if found.is_empty() {
         ringway_command::remark!("no message is ready in {}", arguments.name);

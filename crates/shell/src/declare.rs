@@ -2,7 +2,7 @@
 
 use clap::Args;
 use ringway_command::failure::{Failure, Outcome};
-use ringway_jobs::definition::QueueOption;
+use ringway_jobs::definition::{Definition, QueueOption};
 use serde_json::json;
 
 use super::options::{OptionArguments, features};
@@ -13,7 +13,7 @@ Examples:
   ringway queue declare jobs                      the server's defaults
   ringway queue declare jobs --lease 1m --deliveries-max 5 --backoff 1s --backoff-max 5m
   ringway queue declare mails --ttl 1d --dead-letter-expired
-  ringway queue declare payments --dedup 1h       a put that is repeated is stored once
+  ringway queue declare payments --dedup 1h       clients may repeat any put for an hour
   ringway queue declare events --keep 7d --keep-bytes 512MiB    done messages can be replayed
   ringway queue declare ring --messages-max 1000 --when-full drop-oldest
   ringway queue declare big --spread 4
@@ -21,12 +21,12 @@ Examples:
   ringway queue declare metrics --level written   faster; a power failure may lose a second
   ringway queue declare api --rate 10/s --concurrency 20 --tenant-concurrency 2 --track 1d
 
-Without --level a queue is durable if the server has a --data directory, and in memory otherwise. \
-The levels written and durable need such a directory.
+Without --level a queue is durable, unless the server runs with --in-memory.
 
 A new queue has the server's default for each option that is not given. If the queue exists, only \
 the given options are compared. Another value is an error, unless --update changes it. The flags \
-of job control are an exception: they change an existing queue, unless it has --strict-declare.";
+of job control are an exception: they change an existing queue, unless it has --strict-declare. \
+A value that was altered since the same declaration stays; use alter for it.";
 
 const ALTER_EXAMPLES: &str = "\
 Examples:
@@ -78,7 +78,18 @@ pub fn run(session: &mut Session, arguments: &DeclareArguments) -> Outcome {
     let mut document = json!({ "queue": name, "id": queue.0.to_string(), "created": created });
     let has_features = !patch.only(QueueOption::is_feature).is_empty();
     if has_features {
-        document["controls"] = json!(features(&session.client.options_of(queue).map_err(failure)?));
+        let all = session.client.options_of(queue).map_err(failure)?;
+        document["controls"] = json!(features(&all));
+        let wanted = Definition::default().patched(patch).unwrap_or_default().values();
+        let is_other = |it: &QueueOption| {
+            patch.get(it.name).is_some() && wanted.get(it.name) != all.get(it.name)
+        };
+        let others = all.only(|it| it.is_feature() && is_other(it));
+        if !created && !others.is_empty() {
+            let values = Vec::from_iter(others.iter().map(|(name, it)| format!("{name} {it}")));
+            let sentence = format!("{name} was there already, and has {}", values.join(", "));
+            return session.answer(&document, &sentence);
+        }
     }
     let found = match created {
         true => "declared",

@@ -3,7 +3,9 @@
 use std::ffi::OsString;
 
 use clap::{ArgGroup, Args};
-use ringway_client::{Client, Failed, LeaseId, Outcome as JobOutcome, Range, Settlement, Taken};
+use ringway_client::{
+    Client, Error, Failed, LeaseId, Outcome as JobOutcome, Range, Settlement, Taken,
+};
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::units::Span;
 
@@ -78,7 +80,11 @@ pub fn run(session: &mut Session, arguments: &FinishArguments) -> Outcome {
     if let Some(Span(delay)) = arguments.postpone {
         let lease = (session.open(name)?, LeaseId(*lease));
         let settlement = session.client.postpone_lease(lease, ranges.0[0].first, delay);
-        return report(session, settlement.map_err(failure)?, "postponed");
+        return report(
+            session,
+            settlement.or_else(Error::allow_late).map_err(failure)?,
+            "postponed",
+        );
     }
     let given = [&arguments.done, &arguments.progress, &arguments.traceback];
     let bytes = given.into_iter().flatten().next().map(|given| payload(given)).transpose()?;
@@ -98,7 +104,8 @@ pub fn run(session: &mut Session, arguments: &FinishArguments) -> Outcome {
     let lease = (session.open(name)?, LeaseId(*lease));
     let mut sum = Settlement { settled: 0, stale: 0, unknown: 0 };
     for &range in &ranges.0 {
-        let settlement = session.client.finish_lease(lease, range, &outcome).map_err(failure)?;
+        let settlement = session.client.finish_lease(lease, range, &outcome);
+        let settlement = settlement.or_else(Error::allow_late).map_err(failure)?;
         sum.settled += settlement.settled;
         sum.stale += settlement.stale;
         sum.unknown += settlement.unknown;
@@ -113,7 +120,7 @@ pub fn give_back(client: &Client, taken: &Taken, first: u32) -> u32 {
     if range.count == 0 {
         return 0;
     }
-    let settlement = client.finish(taken, range, &JobOutcome::NotBegun);
+    let settlement = client.finish(taken, range, &JobOutcome::NotBegun).or_else(Error::allow_late);
     settlement.map(|settlement| settlement.settled).unwrap_or_else(|error| {
         let error = ringway_command::terminal::line(&error.to_string());
         ringway_command::remark!(

@@ -22,7 +22,7 @@ Examples:
   ringway queue take jobs --group audit
   ringway queue group alter jobs audit --paused yes
   ringway queue group ls jobs
-  ringway queue group delete jobs audit
+  ringway queue group delete jobs audit --yes
 
 Every group gets every message; a message is done when every group is done with it. In a pipe the \
 columns of ls have tabs between them and no heading: group, flags, position, ready, leased, \

@@ -152,7 +152,7 @@ verbs! {
     Pause(pause::PauseArguments) => pause::run;
     /// Let the puts and takes of a queue go on
     #[command(after_help = pause::EXAMPLES)]
-    Resume(NameArguments) => pause::resume;
+    Resume(pause::PauseArguments) => pause::resume;
     /// Drop every ready message, and with --all the delayed and scheduled ones too
     Purge(show::PurgeArguments) => show::purge;
     /// Remove a queue and all its messages

@@ -4,8 +4,7 @@ use std::fmt::{self, Display};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A time of the wall clock: `2026-11-21T10:00:00Z`, or with a space and without the `Z`. It is UTC
-/// unless it ends with an offset like `+01:00`.
+/// A time of the wall clock: `2026-11-21T10:00:00Z`, or with a space and an offset like `+01:00`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment(pub SystemTime);
 
@@ -26,15 +25,7 @@ impl FromStr for Moment {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let time = ringway_command::values::moment(text)?;
-        if ringway_command::values::moment_with_zone(text).is_err() {
-            let time = humantime::format_rfc3339_seconds(time);
-            ringway_command::remark!(
-                "ringway: the time is read in UTC, as {time}; \
-                for another zone, append one like +01:00"
-            );
-        }
-        Ok(Self(time))
+        ringway_command::values::moment_with_zone(text).map(Self)
     }
 }
 
@@ -52,7 +43,7 @@ mod tests {
     fn times_as_people_write_them() {
         for text in [
             "2026-11-21T10:00:00Z",
-            "2026-11-21 10:00:00",
+            "2026-11-21 10:00:00Z",
             "2026-11-21t10:00:00z",
             "2026-11-21T11:30:00+01:30",
             "2026-11-21 05:00:00-05:00",
@@ -60,6 +51,7 @@ mod tests {
             assert_eq!(text.parse().map(Moment::ms), Ok(1_795_255_200_000), "{text}");
         }
         assert_eq!(Moment::of_ms(1_795_255_200_001).to_string(), "2026-11-21T10:00:00.001Z");
+        assert!("2026-11-21 10:00".parse::<Moment>().is_err_and(|why| why.contains("zone")));
         assert!("2026-11-21".parse::<Moment>().is_err());
         assert!("tomorrow".parse::<Moment>().is_err_and(|sentence| sentence.contains("write")));
     }

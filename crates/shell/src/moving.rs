@@ -124,8 +124,21 @@ pub fn run(session: &mut Session, arguments: &MoveArguments) -> Outcome {
     if let Some(count @ 1..) = dropped().zip(before).map(|(now, then)| now.saturating_sub(then)) {
         ringway_command::remark!("{} was full, and has dropped {}", arguments.to, counted(count));
     }
-    crate::show::remark_later(session, from, &arguments.from, "only ready messages move");
-    report(session, moved, &format!("moved from {} to {}", arguments.from, arguments.to))
+    report(session, moved, &format!("moved from {} to {}", arguments.from, arguments.to))?;
+    if arguments.count.is_some() || arguments.header.is_some() {
+        return Ok(());
+    }
+    // A user who may move messages need not be allowed to count them.
+    let groups = session.client.groups(from).unwrap_or_default();
+    let held = groups.iter().filter(|it| it.group == group).map(|it| &it.figures);
+    let scheduled = session.client.stat_queue(from).unwrap_or_default().sum("scheduled");
+    match scheduled + held.map(|it| it.get(0, "leased") + it.get(0, "delayed")).sum::<u64>() {
+        0 => Ok(()),
+        left => Err(Failure::failed(
+            format!("{} still has {}, leased or for later", arguments.from, counted(left)),
+            "only ready messages move: repeat this when the others are ready",
+        )),
+    }
 }
 
 pub fn redrive(session: &mut Session, arguments: &RedriveArguments) -> Outcome {
@@ -274,7 +287,7 @@ fn stoppable(
         let watcher = scope.spawn(watch);
         let (running, has_ended) = mpsc::channel();
         scope.spawn(move || tell_of_absence(client, &has_ended));
-        let outcome = run(client);
+        let outcome = run(client).or_else(Error::allow_partial);
         drop(running);
         if interrupted.load(Relaxed) {
             let told = match &outcome {

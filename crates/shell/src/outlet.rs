@@ -248,7 +248,7 @@ impl Outlet {
 
 /// Acknowledges messages that were printed. Fails if their lease did not last until then.
 fn acknowledge(client: &Client, taken: &Taken, range: Range) -> Result<(), Cut> {
-    match client.ack(taken, &[range]) {
+    match client.ack(taken, &[range]).or_else(Error::allow_late) {
         Ok(settlement) if settlement.settled == range.count => Ok(()),
         Ok(_) => Err(Cut::Lost(Failure::failed(
             format!(

@@ -6,13 +6,14 @@ use ringway_command::failure::Outcome;
 use ringway_command::units::one_of;
 use serde_json::json;
 
-use super::{NameArguments, Session, failure};
+use super::{Session, failure};
 
 pub const EXAMPLES: &str = "\
 Examples:
   ringway queue pause jobs             puts are refused, takes wait
-  ringway queue pause jobs takes       producers go on, even if they were paused before
+  ringway queue pause jobs takes       producers go on, unless they were paused before
   ringway queue resume jobs
+  ringway queue resume jobs puts       takes stay paused
   ringway queue group alter jobs audit --paused yes     one group of consumers only";
 
 #[derive(Args)]
@@ -21,14 +22,14 @@ pub struct PauseArguments {
     /// Name of the queue
     name: String,
 
-    /// What is stopped; the rest goes on, also if an earlier pause had stopped it
+    /// Which requests; the others stay as they are
     #[arg(default_value = "both", value_parser = one_of(PAUSED))]
     what: Paused,
 }
 
 const PAUSED: &[(&str, Paused, &str)] = &[
-    ("puts", Paused::Puts, "Puts are refused"),
-    ("takes", Paused::Takes, "Takes wait or come back empty"),
+    ("puts", Paused::Puts, "Puts, which a pause refuses"),
+    ("takes", Paused::Takes, "Takes, which wait or come back empty in a pause"),
     ("both", Paused::Both, "Both"),
 ];
 
@@ -38,16 +39,33 @@ pub fn word(paused: Paused) -> &'static str {
 }
 
 pub fn run(session: &mut Session, arguments: &PauseArguments) -> Outcome {
-    let PauseArguments { name, what } = arguments;
-    let queue = session.open(name)?;
-    session.client.pause(queue, *what).map_err(failure)?;
-    let word = word(*what);
-    session.answer(&json!({ "queue": name, "paused": word }), &format!("{name} paused: {word}"))
+    change(session, arguments, true)
 }
 
-pub fn resume(session: &mut Session, arguments: &NameArguments) -> Outcome {
-    let name = &arguments.name;
+pub fn resume(session: &mut Session, arguments: &PauseArguments) -> Outcome {
+    change(session, arguments, false)
+}
+
+fn change(session: &mut Session, arguments: &PauseArguments, pauses: bool) -> Outcome {
+    let PauseArguments { name, what } = arguments;
     let queue = session.open(name)?;
-    session.client.resume(queue).map_err(failure)?;
-    session.answer(&json!({ "queue": name, "paused": "none" }), &format!("{name} goes on"))
+    let before = session.client.describe(queue).map_err(failure)?.paused;
+    let includes = |all: Paused, one| all == one || all == Paused::Both;
+    let is_paused = |one| match includes(*what, one) {
+        true => pauses,
+        false => before.is_some_and(|before| includes(before, one)),
+    };
+    let paused = match [Paused::Puts, Paused::Takes].map(is_paused) {
+        [true, true] => Paused::Both,
+        [true, false] => Paused::Puts,
+        [false, true] => Paused::Takes,
+        [false, false] => {
+            session.client.resume(queue).map_err(failure)?;
+            let document = json!({ "queue": name, "paused": "none" });
+            return session.answer(&document, &format!("{name} goes on"));
+        }
+    };
+    session.client.pause(queue, paused).map_err(failure)?;
+    let word = word(paused);
+    session.answer(&json!({ "queue": name, "paused": word }), &format!("{name} paused: {word}"))
 }

@@ -34,8 +34,8 @@ Examples:
   ringway queue put jobs 'pay 7' --dedup-id payment-7    twice within the window: stored once
   ringway queue put jobs - --producer 17@0 < lines       run again after a failure: stored once
 
-Any queue knows the --id of an unfinished job. Only a queue that was declared with --dedup knows \
-other repeats; others store them.
+A repeat is recognized by the --id of an unfinished job, by --dedup-id, or by --producer. The same \
+id with another message fails, unless the put has --keep-earlier.
 
 The id of a single job is printed. Without --id, a queue that has --track chooses @SEQUENCE.";
 
@@ -51,13 +51,13 @@ pub struct PutArguments {
     #[command(flatten)]
     message: MessageArguments,
 
-    /// Id of the one job; nothing is stored while the queue has an unfinished job with this id
+    /// Id of the one job; a repeat is stored once while the job is unfinished
     #[arg(long, value_name = "ID", allow_negative_numbers = true)]
     id: Option<String>,
 
     /// Number the messages, from 0 or from N on, as this producer's: what the queue has is not
-    /// stored again, if it was declared with --dedup. Lines are then put in batches: they wait
-    /// until there are 1,024, or the input ends
+    /// stored again. The queue needs --dedup. Lines are then put in batches: they wait until
+    /// there are 1,024, or the input ends
     #[arg(long, value_name = "ID[@N]")]
     producer: Option<ProducerText>,
 }

@@ -153,7 +153,7 @@ fn finish(client: &Client, taken: &Taken, outcome: &JobOutcome<'_>) -> Result<Se
                 code: Paused | QueueFull | QuotaExceeded | Overloaded | ResourceExhausted,
                 ..
             }) if Instant::now() < deadline => thread::sleep(PAUSE),
-            finished => return finished,
+            finished => return finished.or_else(Error::allow_late),
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::str::FromStr;
 
 use clap::Args;
-use ringway_client::{LeaseId, Range, Retry, Settlement};
+use ringway_client::{Error, LeaseId, Range, Retry, Settlement};
 use ringway_command::failure::{Failure, Outcome};
 use ringway_command::units::Span;
 use ringway_protocol::options::LEASE_MS_MAX;
@@ -111,7 +111,7 @@ pub fn ack(session: &mut Session, arguments: &LeaseArguments) -> Outcome {
     let LeaseArguments { name, lease, ranges } = arguments;
     let queue = session.open(name)?;
     let settled = session.client.ack_lease(queue, LeaseId(*lease), &ranges.0);
-    report(session, settled.map_err(failure)?, "acknowledged")
+    report(session, settled.or_else(Error::allow_late).map_err(failure)?, "acknowledged")
 }
 
 pub fn nack(session: &mut Session, arguments: &NackArguments) -> Outcome {
@@ -124,7 +124,7 @@ pub fn nack(session: &mut Session, arguments: &NackArguments) -> Outcome {
     };
     let queue = session.open(name)?;
     let settled = session.client.nack_lease_with((queue, LeaseId(*lease)), &ranges.0, retry);
-    report(session, settled.map_err(failure)?, done)
+    report(session, settled.or_else(Error::allow_late).map_err(failure)?, done)
 }
 
 /// What the flags `--delay` and `--reject` ask for.

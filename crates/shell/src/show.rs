@@ -3,10 +3,12 @@
 use clap::Args;
 use ringway_client::{
     BrowseOptions, Client, Error, GroupId, Listed, ListedGroup, MessageState, QueueId,
+    WORKFLOW_SUFFIX, WorkflowList,
 };
 use ringway_command::confirm::confirm;
 use ringway_command::failure::Outcome;
 use ringway_command::output::print_rows;
+use ringway_command::text::several;
 use serde_json::{Value, json};
 
 use super::{Session, counted, failure};
@@ -123,8 +125,25 @@ fn contents(session: &Session, queue: QueueId, states: &[&str]) -> String {
     Vec::from_iter(groups.iter().map(of_group)).join(", ")
 }
 
+/// Describes what a queue has besides its unfinished messages, each part followed by a comma.
+fn others(session: &Session, queue: QueueId, name: &str) -> impl Iterator<Item = String> {
+    let client = &session.client;
+    let first = WorkflowList { limit: 1, ..WorkflowList::default() };
+    let page = name.ends_with(WORKFLOW_SUFFIX).then(|| client.workflow(name).instances(&first));
+    let counts = page.and_then(Result::ok).map(|page| page.counts).unwrap_or_default();
+    [
+        (counts.running, "running instance"),
+        (counts.failed, "failed instance"),
+        (client.schedules(queue).map_or(0, |all| all.len() as u64), "schedule"),
+        (client.stat_queue(queue).map_or(0, |it| it.sum("kept_messages")), "kept message"),
+    ]
+    .into_iter()
+    .filter(|(count, _)| *count > 0)
+    .map(|(count, what)| format!("{}, ", several(count, what)))
+}
+
 /// Says that a command has left the delayed and scheduled messages of a queue.
-pub fn remark_later(session: &Session, queue: QueueId, name: &str, remedy: &str) {
+fn remark_later(session: &Session, queue: QueueId, name: &str, remedy: &str) {
     // The command has succeeded, also if this request fails.
     let figures = session.client.stat_queue(queue).unwrap_or_default();
     if let left @ 1.. = figures.sum("delayed") + figures.sum("scheduled") {
@@ -156,7 +175,8 @@ pub fn remove(session: &mut Session, arguments: &RemoveArguments) -> Outcome {
     if !arguments.yes {
         let states = ["ready", "blocked", "delayed", "scheduled", "leased"];
         let (name, messages) = (&arguments.name, contents(session, queue, &states));
-        confirm(&format!("Remove {name} with its settings, and {messages}?"), false)?;
+        let others = String::from_iter(others(session, queue, name));
+        confirm(&format!("Remove {name} with its settings, {others}and {messages}?"), false)?;
     }
     let target = session.client.controls(queue).ok().and_then(|it| it.dead_letters);
     let removed = session.client.delete(queue).map_err(failure)?;

@@ -1,7 +1,7 @@
 //! `ringway queue transfer`: messages of a lease are replaced by their results.
 
 use clap::Args;
-use ringway_client::{Batch, LeaseId, QueueId};
+use ringway_client::{Batch, Error, LeaseId, QueueId};
 use ringway_command::failure::Outcome;
 use serde_json::json;
 
@@ -73,7 +73,10 @@ pub fn run(session: &mut Session, arguments: &TransferArguments) -> Outcome {
     let lease = (from, LeaseId(arguments.lease));
     let ranges = &arguments.ranges.0;
     let transferred = session.client.transfer_lease(lease, ranges, (to, None), &results);
-    let transferred = transferred.map_err(failure)?;
+    let transferred = match transferred {
+        Err(Error::TransferLate(transferred)) => *transferred,
+        other => other.map_err(failure)?,
+    };
     let (settlement, placed) = (transferred.settlement, transferred.placed);
     let document = json!({
         "settled": settlement.settled,

@@ -18,6 +18,7 @@ use crate::machine::doorbell::Doorbell;
 const AHEAD: u32 = 256;
 /// Bytes of an error that the shard is told.
 const ERROR_BYTES_MAX: usize = 8 << 10;
+const TOO_LONG: &str = "a pool of threads gets payloads of up to 64 KiB: use the client's `work`";
 
 /// Threads that call a function for each message of a queue.
 ///
@@ -209,6 +210,10 @@ fn acknowledge(ids: (QueueId, LeaseId), indices: std::ops::Range<u32>, out: &mut
 
 /// Runs a job. Returns its error if it fails.
 fn attempt<E: Display>(work: &impl Fn(&Job<'_>) -> Result<(), E>, job: &Job<'_>) -> Option<String> {
+    if job.record.has_attributes() && job.record.blob().is_some() {
+        log::warn!("a job has failed: {TOO_LONG}");
+        return Some(TOO_LONG.into());
+    }
     let mut error = match catch_unwind(AssertUnwindSafe(|| work(job))) {
         Ok(Ok(())) => return None,
         Ok(Err(why)) => {

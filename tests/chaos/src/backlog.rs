@@ -260,10 +260,14 @@ impl Keeper {
         got.deliveries += 1;
         if self.shape == Shape::Retries && chance.once_in(3) {
             let later = Retry::After(Duration::from_millis(chance.between(1, LATER_MS)));
-            return self.client.nack_with(&taken, &[taken.all()], later).map(drop);
+            return self
+                .client
+                .nack_with(&taken, &[taken.all()], later)
+                .or_else(Error::allow_late)
+                .map(drop);
         }
         got.numbers.extend(numbers);
-        self.client.ack(&taken, &[taken.all()]).map(drop)
+        self.client.ack(&taken, &[taken.all()]).or_else(Error::allow_late).map(drop)
     }
 
     /// Returns the numbers of delivered messages, and notes if one has changed.

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use ringway_checker::chance::Chance;
 use ringway_checker::{Ask, Batch, Facts, How, parcel};
-use ringway_client::{Client, Level, Options, QueueId, QueueOptions, TakeOptions, tokio as tasks};
+use ringway_client::{
+    Client, Error, Level, Options, QueueId, QueueOptions, TakeOptions, tokio as tasks,
+};
 
 use crate::caller::{Caller, Scene};
 use crate::face::Face;
@@ -122,7 +124,8 @@ pub fn sweep(client: &Client, queues: &[QueueId], history: &History) -> Result<(
                 session.delivered(&taken);
                 if !taken.is_empty() {
                     session.ask(settle(&taken, taken.all(), How::Ack));
-                    let settled = client.ack(&taken, &[taken.all()]).map_err(failed)?;
+                    let settled = client.ack(&taken, &[taken.all()]);
+                    let settled = settled.or_else(Error::allow_late).map_err(failed)?;
                     session.settled(taken.all(), settled);
                     progress = Instant::now();
                 }

@@ -75,13 +75,13 @@ impl Face {
 
     /// Acknowledges messages.
     pub async fn ack(&self, taken: &Taken, range: Range) -> Result<Settlement, Error> {
-        either!(self, client => client.ack(taken, &[range]))
+        either!(self, client => client.ack(taken, &[range])).or_else(Error::allow_late)
     }
 
     /// Gives messages back, to come again soon.
     pub async fn nack(&self, taken: &Taken, range: Range) -> Result<Settlement, Error> {
         let soon = Retry::After(Duration::from_millis(1));
-        either!(self, client => client.nack_with(taken, &[range], soon))
+        either!(self, client => client.nack_with(taken, &[range], soon)).or_else(Error::allow_late)
     }
 
     /// Subscribes to a queue.

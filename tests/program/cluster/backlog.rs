@@ -7,8 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use ringway_client::{
-    Batch, Client, GroupFlags, GroupId, NewMessage, Options, QueueId, QueueOptions, Range, Start,
-    TakeOptions, Tls,
+    Batch, Client, Error, GroupFlags, GroupId, NewMessage, Options, QueueId, QueueOptions, Range,
+    Start, TakeOptions, Tls,
 };
 use ringway_shards::storage::inspect::Snapshot;
 use serde_json::Value;
@@ -64,7 +64,7 @@ fn consume(client: &Client, (queue, group): (QueueId, GroupId), seen: &mut BTree
             assert!(read == payload(number), "message {number} has changed");
             seen.insert(number);
         }
-        client.ack(&taken, &[taken.all()]).expect("settled");
+        client.ack(&taken, &[taken.all()]).or_else(Error::allow_late).expect("settled");
     }
 }
 
@@ -282,13 +282,13 @@ fn check_exchange(size: usize, survives: fn(u64) -> bool) {
             let chosen = all.filter(|(_, it)| survives(it.sequence) == stays);
             Vec::from_iter(chosen.map(|(first, _)| Range { first, count: 1 }))
         });
-        assert!(ended.is_empty() || client.ack(&taken, &ended).is_ok());
+        assert!(ended.is_empty() || client.ack(&taken, &ended).or_else(Error::allow_late).is_ok());
         kept.extend((!left.is_empty()).then_some((taken, left)));
     }
     until("it has room", || disk_is("ok"));
     until("it leads", || cluster.ask(0, &format!("lead {}", cluster.ip(2))).code == Some(0));
     for (taken, left) in kept {
-        until("they return", || client.nack(&taken, &left).is_ok());
+        until("they return", || client.nack(&taken, &left).or_else(Error::allow_late).is_ok());
     }
     let survivors = (0..56 * batch.len() as u64).filter(|it| survives(*it)).count();
     for (queue, mut left) in [(new, 12 * batch.len()), (old, survivors)] {
@@ -369,7 +369,7 @@ fn the_directory_of_the_only_member_can_be_repaired() {
     cluster.kill(0);
     let (old, new) = (cluster.data(0), cluster.data(1));
     crate::data::damage(old.as_ref(), text(990).as_bytes());
-    let report = run(&["data", "repair", &old, "--to", &new]).well();
+    let report = run(&["data", "repair", &old, "--to", &new]).stdout;
     assert!(report.contains("a host of a cluster"), "{report}");
     cluster.start(1);
     cluster.ask(1, "init").well();

@@ -3,7 +3,7 @@
 use std::io::{PipeWriter, Write};
 use std::time::Duration;
 
-use ringway_client::{Client, NewMessage, QueueOptions, TakeOptions};
+use ringway_client::{Client, Error, NewMessage, QueueOptions, TakeOptions};
 
 use super::{Cluster, PATIENCE};
 use crate::command::{Server, ringway};
@@ -39,7 +39,7 @@ fn a_leader_with_a_wrong_clock_ends_no_deadline() {
     let take = || {
         let wait = TakeOptions { wait: PATIENCE / 3, ..TakeOptions::default() };
         let taken = client.take(queue, &wait).expect("taken");
-        client.ack(&taken, &[taken.all()]).expect("settled");
+        client.ack(&taken, &[taken.all()]).or_else(Error::allow_late).expect("settled");
         taken.message(0).expect("a message").record.payload.to_vec()
     };
     client.open("jobs").expect("another host leads");

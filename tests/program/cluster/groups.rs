@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use std::{fs, thread};
 
-use ringway_client::{Batch, QueueOptions, TakeOptions};
+use ringway_client::{Batch, Error, QueueOptions, TakeOptions};
 use ringway_protocol::Level;
 
 use super::balanced::{change_members, check_promises, lose_each_host, use_several_queues};
@@ -128,7 +128,12 @@ fn keeps_queues(signal: &str) -> bool {
         && queues.iter().all(|(queue, leased)| {
             let next = client.take(*queue, &one).expect("taken");
             next.messages().map(|it| it.record.payload).eq([b"ready"])
-                && client.ack(leased, &[leased.all()]).expect("answered").settled == 1
+                && client
+                    .ack(leased, &[leased.all()])
+                    .or_else(Error::allow_late)
+                    .expect("answered")
+                    .settled
+                    == 1
         })
 }
 
@@ -181,7 +186,7 @@ fn a_backup_has_each_message_that_goes_round_the_groups() {
             let taken = client.take(queue, &TakeOptions::default()).expect("taken");
             found.extend(taken.messages().map(|it| it.record.payload.to_vec()));
             if !taken.is_empty() {
-                client.ack(&taken, &[taken.all()]).expect("settled");
+                client.ack(&taken, &[taken.all()]).or_else(Error::allow_late).expect("settled");
             }
         }
         found.len() == TOKENS
@@ -233,7 +238,9 @@ fn the_room_of_a_backlog_returns_although_each_group_has_little_of_it() {
         let (queue, mut left) = (client.declare(name, None).expect("known"), 80);
         until("the backlog is delivered", || {
             let taken = client.take(queue, &all).expect("taken");
-            if !taken.is_empty() && client.ack(&taken, &[taken.all()]).is_ok() {
+            if !taken.is_empty()
+                && client.ack(&taken, &[taken.all()]).or_else(Error::allow_late).is_ok()
+            {
                 left -= taken.messages().count();
             }
             left == 0

@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringway_client::{Client, Level, Options, QueueOptions, TakeOptions};
+use ringway_client::{Client, Error, Level, Options, QueueOptions, TakeOptions};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -175,7 +175,7 @@ impl Cluster {
             let taken = client.take(queue, &all).expect("taken");
             stored.extend(taken.messages().map(|it| (it.sequence, it.record.payload.to_vec())));
             if !taken.is_empty() {
-                client.ack(&taken, &[taken.all()]).expect("settled");
+                client.ack(&taken, &[taken.all()]).or_else(Error::allow_late).expect("settled");
             }
             stored.len() as u64 > last
         });

@@ -25,9 +25,15 @@ fn text(path: &Path) -> &str {
 
 /// Returns the report and the new directory, which must be valid.
 fn repair(data: &Data) -> (Value, Data) {
+    repair_with(data, &[])
+}
+
+fn repair_with(data: &Data, flags: &[&str]) -> (Value, Data) {
     let new = Data::new();
-    let report = run(&["data", "repair", text(data.path()), "--to", text(new.path()), "--json"]);
-    let report = serde_json::from_str(&report.well()).expect("one document");
+    let words = ["data", "repair", text(data.path()), "--to", text(new.path()), "--json"];
+    let ran = run(&[&words, flags].concat());
+    let report = serde_json::from_str(&ran.stdout).expect("one document");
+    assert_eq!(ran.code, Some(admits_a_loss(&report).into()), "{ran:?}");
     run(&["data", "check", text(new.path())]).well();
     (report, new)
 }
@@ -70,7 +76,7 @@ fn the_messages_around_a_damaged_one_are_recovered() {
 }
 
 #[test]
-fn a_bit_in_a_large_batch_or_a_long_message_costs_nothing() {
+fn a_bit_in_a_large_batch_or_a_long_message_is_corrected_only_on_request() {
     for has_checkpoint in [false, true] {
         let data = Data::new();
         let server = data.serve(&FLAGS);
@@ -85,7 +91,10 @@ fn a_bit_in_a_large_batch_or_a_long_message_costs_nothing() {
             write_checkpoints(data.path());
         }
         [250, 600].into_iter().for_each(|it| flip(data.path(), payload(it).as_bytes(), 4));
-        let (report, new) = repair(&data);
+        let (report, _) = repair(&data);
+        assert!(report["corrected"][0].is_null() && admits_a_loss(&report), "{report}");
+        assert!(report["damaged"].to_string().contains("--trust bit"), "{report}");
+        let (report, new) = repair_with(&data, &["--trust=bit"]);
         assert!(report["corrected"][1].is_object() && report["messages"] == 501, "{report}");
         assert_eq!(emptied(&new)[..500], batch);
     }
@@ -219,7 +228,7 @@ fn a_queue_that_is_lost_without_a_trace_is_reported() {
         assert!(admits_a_loss(&report), "{how}: {report}");
         assert!(!emptied(&new).contains(&payload(1)), "{how}");
         let other = Data::new();
-        let said = run(&["data", "repair", text(data.path()), "--to", text(other.path())]).well();
+        let said = run(&["data", "repair", text(data.path()), "--to", text(other.path())]).stdout;
         assert!(said.contains("no queue, group or schedule is missing"), "{how}: {said}");
     };
     let [(path, first), (_, second)] = [0, 1].map(|it| find(&data, "log-", payload(it).as_bytes()));
@@ -375,7 +384,7 @@ fn any_damage_leaves_a_valid_directory_and_is_reported() {
             noise = vec![fs::read(path).unwrap()[at as usize] ^ (1 << (noise[0] % 8))];
         }
         File::options().write(true).open(path).unwrap().write_all_at(&noise, at).unwrap();
-        let (report, new) = repair(&data);
+        let (report, new) = repair_with(&data, if is_bit { &["--trust=bit"] } else { &[] });
         let found = BTreeSet::from_iter(emptied(&new));
         let context = format!("round {round}: {} at {at} of {path:?}: {report}", noise.len());
         assert!(found.is_subset(&put), "{context}");

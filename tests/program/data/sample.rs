@@ -525,7 +525,7 @@ fn a_bit_in_each_file_of_any_format_costs_nothing() {
         copy(&sample(version), old.as_ref());
         let before = messages(old);
         flip_all(old.as_ref());
-        let repaired = report(&["repair", old, "--to", new]);
+        let repaired = report(&["repair", old, "--to", new, "--trust=bit"]);
         assert_eq!(repaired["damaged"], repaired["corrected"], "format {version}");
         fs::remove_dir_all(old).expect("the test's own folder");
         assert_eq!(messages(new), before, "format {version}: {repaired}");

@@ -117,7 +117,7 @@ fn save(data: &Data, saved: &[&str]) -> Value {
     assert!(check.one_line(1).contains("ringway data repair"));
     // A backup keeps such state for a repair.
     run(&["data", "backup", path, copy]);
-    let report = run(&["data", "repair", copy, "--to", to, "--json"]).well();
+    let report = run(&["data", "repair", copy, "--to", to, "--json"]).stdout;
     let report: Value = serde_json::from_str(&report).expect("one document");
     let damage = report["damaged"][0]["what"].as_str();
     assert!(damage.is_some_and(|it| it.contains("cannot be")), "{report}");

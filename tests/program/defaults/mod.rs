@@ -1,5 +1,8 @@
 //! No default loses a message, and no failure looks like a success.
 
+mod explicit;
+mod incomplete;
+
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -77,7 +77,7 @@ fn a_job_stays_leased_until_its_result_is_stored() {
             assert_eq!(finish(&client, &taken, Outcome::Progress(b"half")), Ok(1));
             assert_eq!(finish(&client, &taken, Outcome::Done(b"all")), Ok(1));
             for late in [Outcome::Done(b"x"), Outcome::Progress(b"x"), failed("x", Retry::Never)] {
-                assert_eq!(finish(&client, &taken, late), Ok(0));
+                assert_eq!(finish(&client, &taken, late), Err(Code::Stale));
             }
             let parts = [(); 2].map(|()| take(&client, to));
             let parts = parts.map(|it| [Some(CORRELATION), Some(PART), None].map(|h| text(&it, h)));

@@ -50,6 +50,8 @@ fn check(mut send: impl FnMut(&Server, &Step<'_>) -> Result<Value, String>) {
 fn described(step: &Step<'_>, reply: &Value) -> String {
     match step.verb {
         "has" if step.patch.iter().any(|(name, it)| reply[name] != json!(it)) => reply.to_string(),
+        // The command prints its counts before it fails.
+        "redrive" if reply["refused"] != 0 => "Conflict".to_owned(),
         "redrive" => format!("{} moved, {} refused", reply["moved"], reply["refused"]),
         "retry" | "wait" => reply["state"].as_str().expect("a job").to_owned(),
         _ => "ok".to_owned(),
@@ -57,7 +59,10 @@ fn described(step: &Step<'_>, reply: &Value) -> String {
 }
 
 fn named(error: Error) -> String {
-    error.code().map_or(error.to_string(), |code| format!("{code:?}"))
+    match error {
+        Error::MoveRefused(_) => "Conflict".to_owned(),
+        error => error.code().map_or(error.to_string(), |code| format!("{code:?}")),
+    }
 }
 
 fn counts(MovedAll { moved, refused }: MovedAll) -> Value {
@@ -165,6 +170,8 @@ for line in sys.stdin:
                 "delete": lambda: client.open(name).job(id).delete(),
                 "wait": lambda: {"state": client.open(name).job(id).wait().state},
             }[verb]()}
+        except ringway.MoveIncomplete:
+            reply = {"Err": "Conflict"}
         except ringway.RingwayError as error:
             reply = {"Err": type(error).__name__}
     print(json.dumps(reply), flush=True)

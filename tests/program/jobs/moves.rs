@@ -88,8 +88,8 @@ fn a_full_queue_refuses_the_rest_which_keeps_its_order_and_its_rate() {
     let (to, _) =
         client.declare_with("to", &QueuePatch::new().with("messages_max", 1_024)).unwrap();
     fill(&client, from, 5_000, 9);
-    let moved = client.move_messages(from, to, &MoveOptions::default()).unwrap();
-    assert_eq!(moved, MovedAll { moved: 1_024, refused: 3_976 });
+    let moved = client.move_messages(from, to, &MoveOptions::default()).unwrap_err();
+    assert_eq!(moved.allow_partial().unwrap(), MovedAll { moved: 1_024, refused: 3_976 });
     let figures = client.stat_queue(from).unwrap();
     assert_eq!(["moved_out", "takes", "acks"].map(|it| figures.get(0, it)), [1_024, 0, 0]);
     let first = emptied(&client, from);
@@ -258,7 +258,8 @@ fn no_message_passes_one_of_its_key_that_has_to_stay() {
         client.put_batch(from, &batch).unwrap();
         let wanted = TakeOptions { messages_max: leased, ..Default::default() };
         assert_eq!(client.take(from, &wanted).unwrap().messages().count(), leased as usize);
-        let moved = client.move_messages(from, to, &MoveOptions::default()).unwrap();
+        let moved = client.move_messages(from, to, &MoveOptions::default());
+        let moved = moved.or_else(Error::allow_partial).unwrap();
         let leased = u64::from(leased);
         assert_eq!(moved, MovedAll { moved: 2_000 - 5 * leased, refused: 4 * leased });
     }
@@ -275,8 +276,8 @@ fn a_refused_job_keeps_the_later_ones_of_its_key() {
     }
     let client = server.client();
     let [from, to] = ["from", "to"].map(|name| client.open(name).unwrap());
-    let moved = client.move_messages(from, to, &MoveOptions::default()).unwrap();
-    assert_eq!(moved, MovedAll { moved: 1, refused: 2 });
+    let moved = client.move_messages(from, to, &MoveOptions::default()).unwrap_err();
+    assert_eq!(moved.allow_partial().unwrap(), MovedAll { moved: 1, refused: 2 });
 }
 
 #[test]

@@ -136,7 +136,7 @@ fn definitions_reach_another_server_and_are_previewed() {
             apply(&one, &DEFINITIONS.replace(right, wrong), "--yes").one_line(1).contains(wrong)
         );
     }
-    assert_eq!(export(&one), "");
+    assert_eq!(shell(&one, "ringway export").code, Some(1));
 
     apply(&one, &format!("\u{feff}{}", DEFINITIONS.replace('\n', "\r\n")), "--yes").well();
     let file = export(&one);

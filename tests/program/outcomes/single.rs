@@ -29,12 +29,12 @@ fn single_dead_letters_are_replayed_and_removed_for_good() {
         wait_for_ready(&client, "jobs.dead", first + 1_000);
     }
     let one = |path, sequence: &str| post(&server, path, &json!({ "sequence": sequence }));
-    for count in [1, 0] {
-        assert_eq!(one("jobs/replay", "49999"), json!({ "moved": count, "refused": 0 }));
-        assert_eq!(one("jobs.dead/remove", "5")["removed"], count);
-    }
+    assert_eq!(one("jobs/replay", "49999"), json!({ "moved": 1, "refused": 0 }));
+    assert_eq!(one("jobs.dead/remove", "5")["removed"], 1);
+    assert_eq!(one("jobs/replay", "49999")["status"], 409);
+    assert_eq!(one("jobs.dead/remove", "5")["status"], 409);
     server.queue(&["pause", "jobs"]).well();
-    assert_eq!(one("jobs.dead/replay", "7"), json!({ "moved": 0, "refused": 1 }));
+    assert_eq!(one("jobs.dead/replay", "7")["status"], 409);
     server.queue(&["resume", "jobs"]).well();
     assert_eq!(one("jobs.dead/replay", "7")["moved"], 1);
     server.queue(&["redrive", "jobs", "--sequence", "30000"]).well();

@@ -34,7 +34,7 @@ fn a_scheduled_message_says_how_to_cancel_it_and_comes_when_due() {
     let server = served();
     let put = server.queue(&["put", "jobs", "later", "--delay", "1h"]);
     assert!(put.stderr.contains("ringway queue remove jobs 9223372036854775808"), "{put:?}");
-    let put = ["put", "jobs", "soon", "now", "--at", "2020-01-01 00:00:00", "--json"];
+    let put = ["put", "jobs", "soon", "now", "--at", "2020-01-01 00:00:00Z", "--json"];
     let document = json(&server.queue(&put).well());
     assert_eq!((&document["messages"], &document["duplicates"]), (&2.into(), &0.into()));
     let taken = server.queue(&["take", "jobs", "--count", "2", "--wait", "20s", "--ack"]).well();

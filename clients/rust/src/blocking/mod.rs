@@ -303,6 +303,14 @@ impl Sender {
     }
 }
 
+/// Waits for the replies, so that a program cannot end before its messages are sent.
+impl Drop for Sender {
+    fn drop(&mut self) {
+        now(self.batcher.await_replies());
+        self.batcher.close();
+    }
+}
+
 /// Defines the parts of a client that do not wait for a server. The async client has the same.
 macro_rules! parts_of_both {
     () => {
@@ -354,13 +362,6 @@ macro_rules! parts_of_both {
             /// The client that made this.
             pub fn client(&self) -> Client {
                 Client { hub: Arc::clone(&self.named.hub) }
-            }
-        }
-
-        /// Messages that were given to the sender are still sent.
-        impl Drop for Sender {
-            fn drop(&mut self) {
-                self.batcher.close();
             }
         }
     };

@@ -89,7 +89,7 @@ async fn deliver(
                 *pauses += 1;
                 tokio::time::sleep(PAUSE).await;
             }
-            reply => return reply.map(drop),
+            reply => return reply.or_else(Error::allow_late).map(drop),
         }
     }
 }

@@ -97,6 +97,15 @@ methods_of_both! {
     ) -> Result<Message<'b>, Error>;
 }
 
+/// The longest payload that a [`Queue`](crate::Queue) loads by itself: all that a server accepts by
+/// default, with the headers of SQS.
+const LOADED_BYTES_MAX: u64 = 17 << 20;
+
+/// Returns the blob of a message, unless it was loaded.
+fn missing_blob(message: &Message<'_>) -> Option<(BlobId, u64)> {
+    message.record.blob().filter(|_| message.record.payload.is_empty())
+}
+
 /// The source of a payload's chunks.
 pub(crate) trait Source {
     type Chunk: AsRef<[u8]>;
@@ -210,7 +219,7 @@ impl<L: Link> Hub<L> {
         taken: &Taken,
         message: &Message<'_>,
     ) -> Result<Vec<u8>, Error> {
-        let Some((blob, length)) = message.record.blob() else {
+        let Some((blob, length)) = missing_blob(message) else {
             return Ok(message.record.payload.to_vec());
         };
         let mut body = self.download(taken, blob, length).await?;
@@ -224,9 +233,21 @@ impl<L: Link> Hub<L> {
         message: &Message<'b>,
         buffer: &'b mut Vec<u8>,
     ) -> Result<Message<'b>, Error> {
-        let Some((blob, length)) = message.record.blob() else { return Ok(*message) };
+        let Some((blob, length)) = missing_blob(message) else { return Ok(*message) };
         *buffer = self.download(taken, blob, length).await?;
         Ok(message.with_blob(buffer))
+    }
+
+    /// Gives the messages of a delivery their long payloads, up to [`LOADED_BYTES_MAX`] each.
+    pub(crate) async fn load_all(&self, taken: &mut Taken) -> Result<(), Error> {
+        let blobs = taken.messages().filter_map(|it| Some((it.index, it.record.blob()?)));
+        for (index, (blob, length)) in Vec::from_iter(blobs) {
+            if length <= LOADED_BYTES_MAX {
+                let bytes = self.download(taken, blob, length).await?;
+                taken.blobs.insert(index, bytes);
+            }
+        }
+        Ok(())
     }
 
     async fn download(&self, taken: &Taken, blob: BlobId, length: u64) -> Result<Vec<u8>, Error> {

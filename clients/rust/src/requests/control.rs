@@ -146,7 +146,8 @@ client_methods! {
 
     /// Creates or replaces a schedule. In the queue `NAME.flow` it starts the workflow `NAME`.
     fn set_schedule(&self, queue: QueueId, rule: &ScheduleRule) -> Result<Schedule, Error> {
-        self.control(queue, Ask::SetSchedule(rule.clone().into())).await
+        let set = self.set_schedule_with(queue, rule, &ScheduleAttributes::default()).await?;
+        Ok(set.schedule)
     }
 
     /// Like [`Client::set_schedule`], with a priority and headers for its messages.
@@ -156,13 +157,17 @@ client_methods! {
         rule: &ScheduleRule,
         attributes: &ScheduleAttributes,
     ) -> Result<FullSchedule, Error> {
-        let rule = FullRule { rule: rule.clone(), attributes: attributes.clone() };
-        self.control(queue, Ask::SetSchedule(rule)).await
+        let full = FullRule { rule: rule.clone(), attributes: attributes.clone() };
+        let set = self.control(queue, Ask::SetSchedule(full.clone())).await?;
+        self.directory.scheduled(queue, &rule.name, Some(full));
+        Ok(set)
     }
 
     /// Deletes a schedule, and returns it as it was.
     fn remove_schedule(&self, queue: QueueId, name: &str) -> Result<Schedule, Error> {
-        self.control(queue, Ask::RemoveSchedule(name.into())).await
+        let removed = self.control(queue, Ask::RemoveSchedule(name.into())).await;
+        self.directory.scheduled(queue, name, None);
+        removed
     }
 
     /// Lets a schedule leave out its times, until [`Client::resume_schedule`].

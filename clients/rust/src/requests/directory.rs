@@ -1,13 +1,13 @@
 //! The queues that a client opened or declared, with their names, options, groups, bindings, and
 //! all ids that they have had. `restoring` uses this after a restart of the server.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use ringway_jobs::definition::Patch;
-use ringway_jobs::words::Controls;
+use ringway_jobs::words::{Controls, FullRule};
 use ringway_protocol::request::{DEFAULT_GROUP_NAME, GroupFlags};
 use ringway_protocol::{GroupId, Level, QueueId, QueueOptions};
 
@@ -53,6 +53,10 @@ pub(super) struct Remembered {
     pub controls: Option<Box<Controls>>,
     /// The features that are on, and that [`Controls`] lacks.
     pub features: Patch,
+    /// The schedules that this client has set, by name.
+    pub schedules: BTreeMap<String, FullRule>,
+    /// The workflow that this client has defined.
+    pub workflow: Option<String>,
 }
 
 /// A consumer group. After a restart the server may assign the groups' numbers in another order.
@@ -152,7 +156,7 @@ impl Directory {
             known.forget(place);
         }
         let (name, ids) = (name.to_owned(), vec![id]);
-        let (updated, groups, patterns, controls, features) = Default::default();
+        let (updated, groups, patterns, controls, features, schedules) = Default::default();
         known.add(Remembered {
             name,
             ids,
@@ -164,6 +168,8 @@ impl Directory {
             patterns,
             controls,
             features,
+            schedules,
+            workflow: None,
         });
     }
 
@@ -226,6 +232,19 @@ impl Directory {
     /// Stores the features of a queue that its controls lack.
     pub fn featured(&self, queue: QueueId, features: Patch) {
         self.change(queue, |known| known.features = features);
+    }
+
+    /// Stores or removes a schedule of a queue.
+    pub fn scheduled(&self, queue: QueueId, name: &str, rule: Option<FullRule>) {
+        self.change(queue, |known| match rule {
+            Some(rule) => _ = known.schedules.insert(name.to_owned(), rule),
+            None => _ = known.schedules.remove(name),
+        });
+    }
+
+    /// Stores the definition of the workflow of a queue.
+    pub fn defined(&self, queue: QueueId, workflow: &str) {
+        self.change(queue, |known| known.workflow = Some(workflow.to_owned()));
     }
 
     /// Stores a new name of a queue, and its id, which may have changed.

@@ -11,6 +11,7 @@ use ringway_protocol::request::{self, FINISH_BYTES, Finish, Range};
 use ringway_protocol::{Code, LeaseId, QueueId, Reply, Request};
 
 use super::restoring::is_unknown;
+use super::settling::in_time;
 use super::{Retry, milliseconds};
 #[cfg(doc)]
 use crate::Client;
@@ -68,8 +69,8 @@ client_methods! {
     /// [`Outcome::NotBegun`] can name more than one message.
     ///
     /// After a refusal the message is still leased. [`Code::TooLarge`], [`Code::Forbidden`] and
-    /// [`Code::Conflict`] mean that the result can never be stored. If the settlement has `stale`
-    /// or `unknown` messages, their lease had ended.
+    /// [`Code::Conflict`] mean that the result can never be stored. [`Error::Late`] if the lease
+    /// had ended.
     ///
     /// ```no_run
     /// # use ringway_client::{Client, Failed, Options, Outcome, TakeOptions};
@@ -91,11 +92,8 @@ client_methods! {
         range: Range,
         outcome: &Outcome<'_>,
     ) -> Result<Settlement, Error> {
-        let settlement = self.finish_lease((taken.queue, taken.lease), range, outcome).await?;
-        if !matches!(outcome, Outcome::Progress(_)) {
-            taken.note(settlement);
-        }
-        Ok(settlement)
+        let settled = self.finish_lease((taken.queue, taken.lease), range, outcome).await;
+        if matches!(outcome, Outcome::Progress(_)) { settled } else { taken.noting(settled) }
     }
 
     /// Like [`Client::finish`], for a lease that another connection or program took.
@@ -112,11 +110,9 @@ client_methods! {
     }
 
     /// Lets a message of a delivery run again after a delay. The delivery does not count as an
-    /// attempt. If the settlement has a `stale` message, its lease had ended.
+    /// attempt. [`Error::Late`] if its lease had ended.
     fn postpone(&self, taken: &Taken, index: u32, delay: Duration) -> Result<Settlement, Error> {
-        let settlement = self.postpone_lease((taken.queue, taken.lease), index, delay).await?;
-        taken.note(settlement);
-        Ok(settlement)
+        taken.noting(self.postpone_lease((taken.queue, taken.lease), index, delay).await)
     }
 
     /// Like [`Client::postpone`], for a lease that another connection or program took.
@@ -132,7 +128,7 @@ client_methods! {
             Err(error) if error.code() == Some(Code::NoSuchQueue) => false,
             reply => reply?,
         };
-        Ok(Settlement { settled: is_leased.into(), stale: (!is_leased).into(), unknown: 0 })
+        in_time(Settlement { settled: is_leased.into(), stale: (!is_leased).into(), unknown: 0 })
     }
 
     /// Tells the server that a pool of workers begins a job. From then on, only the jobs that it
@@ -154,11 +150,7 @@ client_methods! {
             "deliveries" => Failed { deliveries_max: 1, ..failed },
             _ => Failed { retry: Retry::Never, ..failed },
         };
-        if self.finish(taken, message.range(), &Outcome::Failed(failed)).await?.settled == 0 {
-            let sentence = "the lease of the message has ended".to_owned();
-            return Err(Error::Refused { code: Code::Stale, sentence });
-        }
-        Ok(())
+        self.finish(taken, message.range(), &Outcome::Failed(failed)).await.map(drop)
     }
 
     /// Reports the state of a worker pool of this queue, as a JSON object. This needs only the

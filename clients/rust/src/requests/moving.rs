@@ -51,14 +51,14 @@ client_methods! {
     /// that. The server continues after a restart or a failover, also without this client.
     ///
     /// A message is put before it is acknowledged. If the server ends in between, the message may
-    /// exist twice, but is never lost.
+    /// exist twice, but is never lost. [`Error::MoveRefused`] if the target refuses any.
     fn move_messages(
         &self,
         from: QueueId,
         to: QueueId,
         options: &MoveOptions<'_>,
     ) -> Result<MovedAll, Error> {
-        self.move_all(from, Some(to), options).await
+        self.move_all(from, Some(to), options).await.and_then(whole)
     }
 
     /// Returns dead letters to the queues from which they came, for the group in which they failed,
@@ -76,6 +76,7 @@ client_methods! {
     fn redrive(&self, dead: QueueId, filter: Option<HeaderFilter<'_>>) -> Result<MovedAll, Error> {
         self.move_all(dead, None, &MoveOptions { filter, redrive: true, ..Default::default() })
             .await
+            .and_then(whole)
     }
 
     /// Like [`redrive`](Self::redrive), for the dead letters of this queue: those in
@@ -88,8 +89,8 @@ client_methods! {
         let options = MoveOptions { filter, redrive: true, ..Default::default() };
         let wanted = words::Move { dead_letters: true, ..task(&options) };
         match self.try_task(queue, wanted).await? {
-            Some(moved) => Ok(moved),
-            None => self.redrive_in_steps(queue, &options).await,
+            Some(moved) => whole(moved),
+            None => self.redrive_in_steps(queue, &options).await.and_then(whole),
         }
     }
 
@@ -106,8 +107,12 @@ client_methods! {
 
     /// Moves each message to the queue that its header `ringway-queue` names.
     fn move_home(&self, from: QueueId, options: &MoveOptions<'_>) -> Result<MovedAll, Error> {
-        self.move_all(from, None, options).await
+        self.move_all(from, None, options).await.and_then(whole)
     }
+}
+
+fn whole(moved: MovedAll) -> Result<MovedAll, Error> {
+    if moved.refused == 0 { Ok(moved) } else { Err(Error::MoveRefused(moved)) }
 }
 
 fn task(options: &MoveOptions<'_>) -> words::Move {

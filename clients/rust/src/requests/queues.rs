@@ -223,6 +223,11 @@ client_methods! {
         self.call(&Request::Ping, read!(Reply::Pong => ())).await
     }
 
+    /// Identifies the server's queues. The number changes only if a restart has lost them.
+    fn dataset(&self) -> Result<Option<u64>, Error> {
+        Ok(self.bootstrap(Some(self.deadline().at)).await?.shared().server.dataset())
+    }
+
     /// The server's limits and the addresses of its shards.
     fn welcome(&self) -> Result<Welcome, Error> {
         let link = self.bootstrap(Some(self.deadline().at)).await?;

@@ -181,7 +181,8 @@ impl<L: Link> Hub<L> {
             self.bind(new, &bound.pattern).await?;
             self.unbind(queue, &bound.pattern).await?;
         }
-        let moved = self.move_messages(queue, new, &MoveOptions::default()).await?.moved;
+        let moved = self.move_messages(queue, new, &MoveOptions::default()).await;
+        let moved = moved.or_else(Error::allow_partial)?.moved;
         let left = self.stat_queue(queue).await?.get(0, "messages");
         if left == 0 {
             self.delete(queue).await?;

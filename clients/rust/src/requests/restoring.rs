@@ -2,8 +2,8 @@
 //!
 //! A restarted server without a data directory does not know the ids of its predecessor. When it
 //! refuses one with `NoSuchQueue`, the client declares or opens the queue as it did before, creates
-//! its groups and bindings, and repeats the request with the new id. This is safe, since a refused
-//! request had no effect.
+//! its groups, bindings, workflow and schedules, and repeats the request with the new id. This is
+//! safe, since a refused request had no effect.
 //!
 //! A deleted queue is not restored: the id must come from another server, or from before a restart
 //! that has lost the queues. A server with a data directory keeps them, and all ids stay valid.
@@ -12,10 +12,13 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use ringway_jobs::definition::{Definition, Patch};
-use ringway_jobs::words::{Ask, Controls, Declare, Defined, FIRST_PARTITION};
+use ringway_jobs::words::{
+    Ask, Controls, Declare, Defined, FIRST_PARTITION, FullRule, FullSchedule, List, Page, to_json,
+};
 use ringway_protocol::reply::SHARD_COLUMNS;
 use ringway_protocol::request::{Binding, ChangeGroup, DEFAULT_GROUP_NAME, GroupOperation, Start};
 use ringway_protocol::{Code, Pattern, QueueId, QueueOptions, Reply, Request};
+use ringway_workflows::words::Ask as FlowAsk;
 
 use super::directory::{Moment, Remembered, RememberedGroup};
 use super::queues::{declared, figures, opened};
@@ -235,8 +238,54 @@ impl<L: Link> Hub<L> {
             let bind = Request::Bind(Binding { queue: id, pattern });
             self.call_within(deadline, &bind, read!(Reply::Bound { .. } => ())).await?;
         }
+        if let Some(definition) = known.workflow {
+            self.restore_workflow(id, definition, deadline).await?;
+        }
+        for rule in known.schedules.into_values() {
+            self.restore_schedule(id, rule, deadline).await?;
+        }
         self.directory.replace(before, id, groups, self.moment());
         Ok(())
+    }
+
+    /// Defines a workflow, unless another program has done so since the restart.
+    async fn restore_workflow(
+        &self,
+        queue: QueueId,
+        definition: String,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let [look, define] =
+            [FlowAsk::Definition {}, FlowAsk::Define(definition)].map(|it| to_json(&it));
+        let read = read!(Reply::Workflow(_) => ());
+        match self.call_within(deadline, &Request::Workflow { queue, ask: &look }, read).await {
+            Err(Error::Refused { code: Code::Conflict, .. }) => {
+                self.call_within(deadline, &Request::Workflow { queue, ask: &define }, read).await
+            }
+            found => found,
+        }
+    }
+
+    /// Sets a schedule, unless another program has set one with its name since the restart.
+    async fn restore_schedule(
+        &self,
+        queue: QueueId,
+        rule: FullRule,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let name = rule.rule.name.clone();
+        let list = Ask::Schedules(List { name: Some(name.clone()), after: None });
+        if !self.send_control::<Page>(deadline, queue, &list).await?.schedules.is_empty() {
+            return Ok(());
+        }
+        match self.send_control::<FullSchedule>(deadline, queue, &Ask::SetSchedule(rule)).await {
+            // For example, the workflow that it starts is not defined yet.
+            Err(error @ Error::Refused { .. }) if !error.may_pass() => {
+                log::warn!("the schedule {name} was lost in a restart: {error}");
+                Ok(())
+            }
+            set => set.map(drop),
+        }
     }
 
     /// Deletes the group that each new queue has. Without a consumer it would keep all messages.

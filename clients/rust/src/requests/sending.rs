@@ -142,12 +142,18 @@ impl<L: Link> Batcher<L> {
     /// Waits until all earlier messages are answered, and returns the first error since the last
     /// one was returned.
     pub async fn flush(&self) -> Result<(), Error> {
+        self.await_replies().await;
+        self.state().error.take().map_or(Ok(()), Err)
+    }
+
+    /// Waits until all earlier messages are answered.
+    pub async fn await_replies(&self) {
         let sent = self.state().sent;
         loop {
             let listener = {
-                let mut state = self.state();
+                let state = self.state();
                 if state.answered >= sent {
-                    return state.error.take().map_or(Ok(()), Err);
+                    return;
                 }
                 self.answered.listen()
             };
@@ -187,7 +193,12 @@ impl<L: Link> Batcher<L> {
 
     /// Ends the sender after its messages were sent and answered.
     pub fn close(&self) {
-        self.state().closed = true;
+        let mut state = self.state();
+        state.closed = true;
+        if let Some(error) = &state.error {
+            log::warn!("a sender has ended with an error that nothing has asked for: {error}");
+        }
+        drop(state);
         self.sent_or_closed.notify(1);
     }
 }
@@ -210,6 +221,9 @@ async fn collect_replies<L: Link>(batcher: Arc<Batcher<L>>) {
         let mut state = batcher.state();
         state.answered += u64::from(batch.count());
         if let Err(error) = outcome {
+            if state.closed {
+                log::warn!("{} messages of a dropped sender have failed: {error}", batch.count());
+            }
             state.error.get_or_insert(error);
         }
         batcher.hub.keep_batch(batch);

@@ -1,5 +1,6 @@
 //! Settling leased messages: acknowledging, returning, extending the lease, and putting results.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use ringway_jobs::queues::{Ask, OwnLease};
@@ -66,11 +67,12 @@ pub struct Transferred {
 }
 
 client_methods! {
-    /// Acknowledges ranges of a delivery. Repeating this is harmless: the messages then count as
-    /// stale.
+    /// Acknowledges ranges of a delivery. [`Error::Late`] if any message was not leased any more.
+    ///
+    /// After a lost reply the client asks again. The first request may have settled the messages
+    /// that then count as `stale`, so they cause no error.
     fn ack(&self, taken: &Taken, ranges: &[Range]) -> Result<Settlement, Error> {
-        let settled = self.ack_lease(taken.queue, taken.lease, ranges).await;
-        settled.inspect(|settlement| taken.note(*settlement))
+        taken.noting(self.ack_lease(taken.queue, taken.lease, ranges).await)
     }
 
     /// Returns ranges of a delivery to the queue, which delivers them again after its back-off.
@@ -101,8 +103,7 @@ client_methods! {
         ranges: &[Range],
         retry: Retry,
     ) -> Result<Settlement, Error> {
-        let settled = self.nack_lease_with((taken.queue, taken.lease), ranges, retry).await;
-        settled.inspect(|settlement| taken.note(*settlement))
+        taken.noting(self.nack_lease_with((taken.queue, taken.lease), ranges, retry).await)
     }
 
     /// Like [`Client::ack`], for a lease that another connection or program took.
@@ -191,8 +192,8 @@ client_methods! {
     ///
     /// If one shard holds both queues, either both happen or neither: if any of the messages is no
     /// longer leased, the error is [`Code::Stale`], and a refused put acknowledges nothing. Between
-    /// two shards the put happens first. `settlement` then shows how many acknowledgements were too
-    /// late, whose results may be stored twice.
+    /// two shards the put happens first. After [`Error::TransferLate`] the results of the late
+    /// messages may be stored twice.
     ///
     /// ```no_run
     /// # use ringway_client::{Batch, Client, Options, TakeOptions};
@@ -214,7 +215,12 @@ client_methods! {
     ) -> Result<Transferred, Error> {
         let lease = (taken.queue, taken.lease);
         let transferred = self.transfer_lease(lease, ranges, (queue, None), results).await;
-        transferred.inspect(|transferred| taken.note(transferred.settlement))
+        match &transferred {
+            Ok(done) => taken.note(done.settlement),
+            Err(Error::TransferLate(done)) => taken.note(done.settlement),
+            Err(_) => {}
+        }
+        transferred
     }
 
     /// Like [`Client::transfer`], for a lease that another connection or program took, and
@@ -232,6 +238,7 @@ client_methods! {
         if results.as_bytes().len() + ranges.len() * 8 + 72 > FRAME_BYTES_MAX {
             return Err(invalid(Code::TooLarge, "the results do not fit a frame of 1 MiB"));
         }
+        self.check_window(to.0, to.1, self.deadline()).await?;
         let mut queue = self.directory.current(to.0);
         loop {
             let to = (queue, to.1);
@@ -247,7 +254,10 @@ client_methods! {
                 return Err(ended(Code::Stale));
             }
             if !self.follow(&mut queue, is_unknown(&transferred), self.deadline()).await? {
-                return transferred;
+                return match transferred? {
+                    done if is_whole(done.settlement) => Ok(done),
+                    done => Err(Error::TransferLate(Box::new(done))),
+                };
             }
         }
     }
@@ -263,16 +273,33 @@ impl<L: Link> Hub<L> {
         ranges: &[Range],
         write: &(dyn Fn(&mut Outbox, u32) + Sync),
     ) -> Result<Settlement, Error> {
+        let sent = AtomicU32::new(0);
+        let write = &|outbox: &mut Outbox, number| {
+            sent.fetch_add(1, Ordering::Relaxed);
+            write(outbox, number);
+        };
         let call = Call { kind, queue: QueueId(0), write };
         let to = (To::Partition(lease.partition()), Again::Harmless);
         let read = read!(Reply::Settled(settlement, _) => settlement);
         let settled = self.ask(to, &call, self.deadline(), read).await;
         if is_unknown(&settled) && self.is_outdated(queue).await? {
             let unknown = ranges.iter().fold(0, |sum: u32, range| sum.saturating_add(range.count));
-            return Ok(Settlement { settled: 0, stale: 0, unknown });
+            return Err(Error::Late(Settlement { settled: 0, stale: 0, unknown }));
         }
-        settled
+        match settled? {
+            repeated if repeated.unknown == 0 && sent.into_inner() > 1 => Ok(repeated),
+            settlement => in_time(settlement),
+        }
     }
+}
+
+fn is_whole(settlement: Settlement) -> bool {
+    settlement.stale == 0 && settlement.unknown == 0
+}
+
+/// Turns a settlement that has missed any of its messages into an error.
+pub(super) fn in_time(settlement: Settlement) -> Result<Settlement, Error> {
+    if is_whole(settlement) { Ok(settlement) } else { Err(Error::Late(settlement)) }
 }
 
 impl<L: Link> GiveBack for Hub<L> {

@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::name::part_of;
 use ringway_protocol::request::{PUT_PREFIX_BYTES, Producer};
-use ringway_protocol::{QueueId, QueueOptions, Reply, Request, SpreadOrder, Tags};
+use ringway_protocol::{Code, QueueId, QueueOptions, Reply, Request, SpreadOrder, Tags};
 
 use crate::batch::Batch;
+use crate::error::{Error, invalid};
 use crate::link::hub::{Hub, To};
 use crate::link::{Deadline, Link};
 
@@ -46,6 +47,8 @@ struct Parts {
     /// Whether the queue keeps the order of each key. Its puts then change their connection only
     /// while none is in flight.
     is_ordered: bool,
+    /// Whether the queue is known to remember the numbers of producers.
+    has_window: bool,
     asked: Option<Instant>,
     puts: u32,
     /// The part for puts, the producer id that leads there, and how many more messages it gets.
@@ -140,6 +143,31 @@ impl<L: Link> Hub<L> {
         Addressed { part, producer: own.or_else(numbers), is_own: own.is_some(), asks_first, asks }
     }
 
+    /// Refuses numbers that the program has chosen, if the queue would ignore them.
+    pub(super) async fn check_window(
+        &self,
+        queue: QueueId,
+        own: Option<Producer>,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let current = || self.directory.current(queue);
+        if own.is_none() || self.spreading.change(current(), |parts| parts.has_window) {
+            return Ok(());
+        }
+        let read = read!(Reply::Described(it) => it.options.dedup_ms > 0);
+        let describe = |queue| Request::Describe { queue };
+        match Box::pin(self.call_on_within(deadline, queue, describe, read)).await {
+            Ok(true) => self.spreading.change(current(), |parts| parts.has_window = true),
+            Ok(false) => {
+                let sentence = "the queue would ignore a producer's numbers: give it `dedup_ms`";
+                return Err(invalid(Code::Unsupported, sentence));
+            }
+            Err(error) if error.fate_unknown() => return Err(Error::Unusable(error.to_string())),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
     /// The part for the next subscription.
     pub(super) fn subscribing(&self, queue: QueueId) -> usize {
         self.spreading.change(queue, |parts| {
@@ -165,6 +193,7 @@ impl<L: Link> Hub<L> {
                 parts.count = usize::from(count).max(1);
                 parts.is_ordered = options.spread_order == SpreadOrder::PerKey;
                 parts.turn_messages = turn_messages(&options);
+                parts.has_window = options.dedup_ms > 0;
             });
         }
     }

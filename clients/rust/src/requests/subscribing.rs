@@ -225,6 +225,10 @@ impl<L: Link> Subscribed<L> {
                     Err(Error::Refused { code: Code::NoSuchLease, .. }) => {
                         self.hub.learn_parts(self.subscribe.queue).await;
                     }
+                    Ok(mut taken) if taken.has_blobs && self.gives_back => {
+                        Box::pin(self.hub.load_all(&mut taken)).await?;
+                        return Ok(Some(taken));
+                    }
                     taken => return taken.map(Some),
                 },
                 Ok(None) if looked && Instant::now() >= until => return Ok(None),

@@ -95,8 +95,8 @@ client_methods! {
     }
 
     /// Puts a batch whose messages have numbers of a producer. Within the queue's deduplication
-    /// window a repeat stores nothing, and gets the reply of the first put. A queue without such a
-    /// window stores every repeat, and its replies do not show it.
+    /// window a repeat stores nothing, and gets the reply of the first put. [`Code::Unsupported`]
+    /// if the queue has no such window.
     ///
     /// The client numbers its own puts. This method is for programs whose numbers outlive the
     /// client.
@@ -140,6 +140,7 @@ impl<L: Link> Hub<L> {
         deadline: Deadline,
     ) -> Result<Placed, Error> {
         check_batch(batch, producer)?;
+        self.check_window(queue, producer, deadline).await?;
         let addressed = self.address(self.directory.current(queue), producer, batch);
         self.put_addressed(queue, addressed, batch, (None, deadline)).await
     }
@@ -197,7 +198,7 @@ impl<L: Link> Hub<L> {
                     if error.fate_unknown()
                         && error.ends_connection()
                         && (numbered.is_some() || batch.has_only_named())
-                        && self.remembers(queue, began, deadline).await =>
+                        && self.remembers(queue, batch, began, deadline).await =>
                 {
                     before = Some(error);
                 }
@@ -212,11 +213,19 @@ impl<L: Link> Hub<L> {
 
     /// Whether the queue's deduplication window covers the time since `since`. False if the queue
     /// does not answer before the deadline.
-    async fn remembers(&self, queue: QueueId, since: Instant, deadline: Deadline) -> bool {
+    async fn remembers(
+        &self,
+        queue: QueueId,
+        batch: &Batch,
+        since: Instant,
+        deadline: Deadline,
+    ) -> bool {
         if deadline.left().is_zero() {
             return false;
         }
-        let window = self.describe(queue).await.map(|what| what.options.dedup_ms);
+        let window = self.describe(queue).await.map(|what| {
+            if batch.has_only_named() { what.options.dedup_ids_ms() } else { what.options.dedup_ms }
+        });
         window.is_ok_and(|ms| since.elapsed() < Duration::from_millis(ms.into()))
     }
 

@@ -224,3 +224,10 @@ impl Subscription {
         self.inner.unsubscribe().await
     }
 }
+
+/// Messages that were given to the sender are still sent, as long as the runtime lives.
+impl Drop for Sender {
+    fn drop(&mut self) {
+        self.batcher.close();
+    }
+}

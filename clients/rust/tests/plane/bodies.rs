@@ -38,6 +38,33 @@ fn a_payload_of_any_length_comes_back() {
 }
 
 #[test]
+fn the_deliveries_of_a_queue_have_long_payloads() {
+    let (_plane, client) = served();
+    let (films, long) = (client.queue("films"), body(700_000));
+    films.declare(None).unwrap();
+    let put = || {
+        films.put(&["short"]).unwrap();
+        films.put_long(&NewMessage::new(""), &long).unwrap();
+    };
+    put();
+    let taken = films.take(&TakeOptions { messages_max: 2, ..TakeOptions::default() }).unwrap();
+    assert!(taken.messages().map(|it| it.record.payload).eq([b"short", &long[..]]));
+    let alone = films.extend_one(&taken, 1, Duration::ZERO).unwrap();
+    let message = alone.message(0).unwrap();
+    assert!(message.record.payload == long && films.body(&alone, &message).unwrap() == long);
+
+    put();
+    let mut subscription = films.subscribe(&Default::default()).unwrap();
+    let mut lengths = Vec::new();
+    while lengths.len() < 2 {
+        let pushed = subscription.next(Duration::from_secs(20)).unwrap().unwrap();
+        lengths.extend(pushed.messages().map(|it| it.record.payload.len()));
+        subscription.ack(&pushed, &[pushed.all()]).unwrap();
+    }
+    assert_eq!(lengths, [5, long.len()]);
+}
+
+#[test]
 fn a_source_of_unknown_length_is_sent_as_it_is_read() {
     let (_plane, client) = served();
     let queue = client.declare("films", None).unwrap();

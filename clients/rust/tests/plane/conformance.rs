@@ -177,13 +177,15 @@ macro_rules! runner {
                             outcome
                         }
                         "ack" => {
-                            let done = client.ack(&self.taken, &ranges(&step["ack"]))$($wait)*?;
+                            let done = client.ack(&self.taken, &ranges(&step["ack"]))$($wait)*;
+                            let done = done.or_else(Error::allow_late)?;
                             json!({"settled": done.settled, "stale": done.stale})
                         }
                         "nack" => {
                             let ranges = ranges(&step["nack"]);
                             let done =
-                                client.nack_with(&self.taken, &ranges, retry(step))$($wait)*?;
+                                client.nack_with(&self.taken, &ranges, retry(step))$($wait)*;
+                            let done = done.or_else(Error::allow_late)?;
                             json!({"settled": done.settled, "stale": done.stale})
                         }
                         "extend" => {

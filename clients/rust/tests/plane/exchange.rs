@@ -37,7 +37,9 @@ fn a_message_goes_in_and_comes_out_once() {
         taken.messages().map(|message| (message.sequence, message.record.payload)).collect();
     assert_eq!(messages, [(0, b"one".as_slice()), (1, b"two")]);
     assert_eq!(client.ack(&taken, &[taken.all()]).unwrap().settled, 2);
-    assert_eq!(client.ack(&taken, &[taken.all()]).unwrap().stale, 2, "repeating is harmless");
+    let again = client.ack(&taken, &[taken.all()]).unwrap_err();
+    assert_eq!(again.code(), Some(Code::Stale));
+    assert_eq!(again.allow_late().unwrap().stale, 2, "repeating is harmless");
 
     assert_eq!(client.purge(queue).unwrap(), 1);
     assert!(client.take(queue, &TakeOptions::default()).unwrap().is_empty());

@@ -38,7 +38,8 @@ fn only_messages_with_the_header_are_moved_and_a_full_queue_gets_none() {
     let filter = Some(HeaderFilter { name: "kind", value: b"y" });
     let moved = client.move_messages(from, to, &MoveOptions { filter, ..Default::default() });
     assert_eq!(moved.unwrap().moved, 1);
-    let full = client.move_messages(from, to, &MoveOptions::default()).unwrap();
+    let full = client.move_messages(from, to, &MoveOptions::default()).unwrap_err();
+    let full = full.allow_partial().unwrap();
     assert_eq!((full.moved, full.refused), (0, 2));
     assert_eq!(texts(&take(&client, from)), ["a", "c"]);
 }

@@ -79,6 +79,27 @@ fn without_deduplication_a_lost_reply_leaves_the_result_unknown() {
 }
 
 #[test]
+fn a_sender_that_is_dropped_has_sent_all_its_messages() {
+    let (_plane, client) = served();
+    let queue = client.declare("events", None).unwrap();
+    let sender = client.sender(queue);
+    (0..1_000).for_each(|_| sender.send(&ringway_client::NewMessage::new("x")).unwrap());
+    drop(sender);
+    assert_eq!(client.stat_queue(queue).unwrap().get(0, "ready"), 1_000);
+}
+
+#[test]
+fn numbers_are_refused_until_their_queue_remembers_them() {
+    let (_plane, client) = served();
+    let queue = client.declare("forgetful", None).unwrap();
+    let (batch, first) = (Batch::of(&["x"]).unwrap(), Producer { id: 7, sequence: 0 });
+    assert_eq!(client.put_as(queue, first, &batch).unwrap_err().code(), Some(Code::Unsupported));
+    assert!(take(&client, queue).is_empty());
+    client.alter(queue, QueueOptions { dedup_ms: 60_000, ..QueueOptions::default() }).unwrap();
+    assert!(!client.put_as(queue, first, &batch).unwrap().duplicate);
+}
+
+#[test]
 fn a_producer_goes_on_where_another_stopped() {
     let (_plane, client) = served();
     let options = QueueOptions { dedup_ms: 60_000, ..QueueOptions::default() };

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ringway_client::{
     Batch, BrowseOptions, Client, Code, GroupFlags, Level, NewMessage, Options, QueueOptions,
-    Start, SubscribeOptions, TakeOptions, tokio as tasks,
+    ScheduleRule, Start, SubscribeOptions, TakeOptions, tokio as tasks,
 };
 use ringway_shards::plane::{Plane, PlaneConfig};
 
@@ -53,7 +53,7 @@ fn ids_groups_and_bindings_outlive_the_server() {
     let plane = restart(plane);
     let observer = connect(&plane);
     client.put(orders, &["new"]).expect("the queue is declared again");
-    let lost = client.ack(&old, &[old.all()]).expect("a late acknowledgement is no error");
+    let lost = client.ack(&old, &[old.all()]).unwrap_err().allow_late().expect("it is late");
     assert_eq!((lost.settled, lost.unknown), (0, 1));
     assert_eq!(refusal(client.extend(&old, PATIENCE)), Code::NoSuchLease);
     let batch = Batch::of(&["done"]).unwrap();
@@ -76,6 +76,37 @@ fn ids_groups_and_bindings_outlive_the_server() {
     let _plane = restart(plane);
     assert_eq!(client.stat_queue(orders).unwrap().get(0, "ready"), 0);
     client.put_long(results, &NewMessage::new(""), &[7; 100_000]).expect("long messages, too");
+}
+
+#[test]
+fn schedules_and_workflows_are_restored_unless_another_program_was_first() {
+    let rule = |name: &str, cron: &str| ScheduleRule {
+        name: name.into(),
+        cron: cron.into(),
+        ..Default::default()
+    };
+    let definition = |queue| format!("[only]\nqueue = \"{queue}\"\n");
+    let plane = start(None, false);
+    let client = connect(&plane);
+    let jobs = client.declare("jobs", None).unwrap();
+    for name in ["kept", "removed", "replaced"] {
+        client.set_schedule(jobs, &rule(name, "0 3 1 1 *")).unwrap();
+    }
+    client.remove_schedule(jobs, "removed").unwrap();
+    let [kept, replaced] = ["kept", "replaced"].map(|name| client.workflow(name));
+    for workflow in [&kept, &replaced] {
+        workflow.define(&definition("old")).unwrap();
+    }
+
+    let plane = restart(plane);
+    let other = connect(&plane);
+    let queue = other.declare("jobs", None).unwrap();
+    other.set_schedule(queue, &rule("replaced", "0 4 1 1 *")).unwrap();
+    other.workflow("replaced").define(&definition("new")).unwrap();
+    let rules = Vec::from_iter(client.schedules(jobs).unwrap().into_iter().map(|it| it.rule.cron));
+    assert_eq!(rules, ["0 3 1 1 *", "0 4 1 1 *"]);
+    assert_eq!(kept.definition().unwrap().definition, definition("old"));
+    assert_eq!(replaced.definition().unwrap().definition, definition("new"));
 }
 
 #[test]

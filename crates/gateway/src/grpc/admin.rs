@@ -52,8 +52,7 @@ pub async fn serve(
         }
         "Redrive" => {
             let RedriveRequest { queue } = messages.only().await?;
-            let (moved, refused) = queues.redrive(&queue).await?;
-            response(&RedriveResponse { moved, refused })
+            response(&RedriveResponse { moved: queues.redrive(&queue).await?, refused: 0 })
         }
         "Ack" => {
             let AckRequest { queue, lease, messages } = messages.only().await?;

@@ -47,13 +47,13 @@ pub async fn serve(
         }
         "ReplayMessage" => {
             let (queue, sequence) = named(messages.only().await?)?;
-            let (moved, refused) = queues.replay(&queue, sequence).await?;
-            response(&proto::ReplayMessageResponse { moved: moved > 0, refused: refused > 0 })
+            queues.replay(&queue, sequence).await?;
+            response(&proto::ReplayMessageResponse { moved: true, refused: false })
         }
         "RemoveMessage" => {
             let (queue, sequence) = named(messages.only().await?)?;
-            let removed = queues.remove(&queue, sequence).await? > 0;
-            response(&proto::RemoveMessageResponse { removed })
+            queues.remove(&queue, sequence).await?;
+            response(&proto::RemoveMessageResponse { removed: true })
         }
         "ExtendOne" => {
             let proto::ExtendOneRequest { queue, lease, message, lease_ms } =

@@ -57,7 +57,14 @@ impl Wanted {
 pub fn read_sequence(body: &[u8]) -> Result<u64, Problem> {
     let (text, mut sequence) = (text::decode(body)?, None);
     let object = Object::of(&text, r#"{"sequence": "7"}"#)?;
-    let read = object.each(&["sequence"], |_, field| field.number().map(|it| sequence = Some(it)));
+    let read = object.each(&["sequence"], |_, field| {
+        sequence = Some(field.number()?);
+        // JavaScript rounds such a number, which then names another message.
+        if sequence >= Some(1 << 53) && !field.json().starts_with('"') {
+            return Err(field.unfit("a text in quotes, such as sequence_text, from 2^53 on"));
+        }
+        Ok(())
+    });
     read.and_then(|()| sequence.ok_or_else(|| object.missing("the sequence of a message")))
         .map_err(|wrong| wrong.within(&text))
 }

@@ -11,7 +11,7 @@ use ::http::{Method, Response, StatusCode};
 use bytes::Bytes;
 use ringway_operator::definitions::{Document, Export, Pieces};
 use ringway_operator::{Server, connections, definitions, failures};
-use ringway_protocol::Permission;
+use ringway_protocol::{Code, Permission};
 use tonic::Status;
 
 /// The rows of a list, unless the request says another number, and at most.
@@ -105,10 +105,10 @@ pub async fn respond(
             )
         }
         Action::Retry => {
-            json::response(ok, &failures::retry(queues, &only("queue")?, &selection()?).await?)
+            mended("retried", failures::retry(queues, &only("queue")?, &selection()?).await?)?
         }
         Action::Delete => {
-            json::response(ok, &failures::delete(queues, &only("queue")?, &selection()?).await?)
+            mended("deleted", failures::delete(queues, &only("queue")?, &selection()?).await?)?
         }
         Action::Definition => {
             // Only users who operate the server may list bindings.
@@ -165,4 +165,15 @@ pub fn number(name: &str, text: Option<String>, most: u32) -> Result<Option<u32>
     let read = |text: String| whole(&text).filter(|it| *it <= most.into()).map(|it| it as u32);
     text.map(|it| read(it).ok_or_else(|| Problem::wrong(format!("'{name}' is 0 to {most}"))))
         .transpose()
+}
+
+/// Answers a request about failed jobs, which fails if it has left any of them.
+fn mended(done: &str, mended: failures::Mended) -> Result<Response<Body>, Refused> {
+    let failures::Mended { count, left } = mended;
+    if left == 0 {
+        return Ok(json::response(StatusCode::OK, &mended));
+    }
+    let why = "are gone, were cancelled or put again, wait behind another one with their key, or \
+        their queue refuses them";
+    Err(Refused::new(Code::Conflict, format!("{count} {done}; {left} {why}")))
 }

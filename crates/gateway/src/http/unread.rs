@@ -99,7 +99,8 @@ pub fn refuse(route: &Route, head: &Parts, body: &[u8]) -> Result<(), Problem> {
 
 /// Returns true for the name of a field of a message, also without its unit.
 fn is_field(name: &str) -> bool {
-    message::FIELDS.iter().any(|it| is_same(name, it) || is_same(name, it.trim_end_matches("_ms")))
+    let mut fields = message::FIELDS.iter().chain(&["dedup_id"]);
+    fields.any(|it| is_same(name, it) || is_same(name, it.trim_end_matches("_ms")))
 }
 
 /// Refuses the headers that describe a raw message.

@@ -171,9 +171,13 @@ impl Queues {
         figure(&figures.unwrap_or_default(), "messages")
     }
 
-    /// Moves the dead letters of a queue back to where they came from; returns how many were moved,
-    /// and how many their queues have refused.
-    pub async fn redrive(&self, name: &str) -> Result<(u64, u64), Refused> {
+    /// Moves the dead letters of a queue back to where they came from; returns how many were moved.
+    /// [`Code::Conflict`] if any have to stay.
+    pub async fn redrive(&self, name: &str) -> Result<u64, Refused> {
+        self.redrive_some(name).await.and_then(all_moved)
+    }
+
+    async fn redrive_some(&self, name: &str) -> Result<(u64, u64), Refused> {
         let dead = dead_letters_of(name);
         if name != dead {
             match self.move_back(name, Move { dead_letters: true, ..Move::default() }).await {
@@ -186,15 +190,23 @@ impl Queues {
     }
 
     /// Like [`Queues::redrive`] for the dead letter with this sequence.
-    pub async fn replay(&self, name: &str, sequence: u64) -> Result<(u64, u64), Refused> {
+    pub async fn replay(&self, name: &str, sequence: u64) -> Result<(), Refused> {
         let header = Some((HeaderFilter::OWN_SEQUENCE.into(), sequence.to_string().into()));
-        self.move_back(&dead_letters_of(name), Move { header, ..Move::default() }).await
+        let moved =
+            self.move_back(&dead_letters_of(name), Move { header, ..Move::default() }).await;
+        match moved.and_then(all_moved)? {
+            0 => Err(untouched(sequence, "gone, leased, or behind one with its key")),
+            _ => Ok(()),
+        }
     }
 
-    /// Removes a message unless it is leased; returns how many were removed.
-    pub async fn remove(&self, name: &str, sequence: u64) -> Result<u32, Refused> {
+    /// Removes a message. [`Code::Conflict`] if it is gone or leased.
+    pub async fn remove(&self, name: &str, sequence: u64) -> Result<(), Refused> {
         let remove = async |queue| self.remove_all(queue, &[sequence]).await;
-        self.on_existing(name, remove).await
+        match self.on_existing(name, remove).await? {
+            0 => Err(untouched(sequence, "gone or leased")),
+            _ => Ok(()),
+        }
     }
 
     pub(super) async fn move_back(&self, name: &str, wanted: Move) -> Result<(u64, u64), Refused> {
@@ -210,6 +222,18 @@ impl Queues {
             MoveState::Cancelled | MoveState::Failed => Err(MOVE_UNFINISHED.into()),
         }
     }
+}
+
+fn all_moved((moved, refused): (u64, u64)) -> Result<u64, Refused> {
+    if refused == 0 {
+        return Ok(moved);
+    }
+    let why = "their queue is full, paused, gone or forbidden, or they were cancelled or put again";
+    Err(Refused::new(Code::Conflict, format!("{moved} returned, {refused} refused: {why}")))
+}
+
+fn untouched(sequence: u64, state: &str) -> Refused {
+    Refused::new(Code::Conflict, format!("the message {sequence} is {state}: nothing was done"))
 }
 
 fn figure(figures: &Figures, name: &str) -> u64 {

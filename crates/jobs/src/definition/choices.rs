@@ -8,7 +8,7 @@ use super::{Definition, Features, OPTIONS, Patch, QueueOption};
 /// With the name of a feature, this label has the declared value that an alteration has replaced.
 const SUPERSEDED: &str = "ringway-superseded-";
 /// This label says that `deliveries_max` was chosen, although it has the built-in value.
-const CHOSEN_DELIVERIES: &str = "ringway-chosen-deliveries";
+pub const CHOSEN_DELIVERIES: &str = "ringway-chosen-deliveries";
 
 fn label_of(option: &QueueOption) -> String {
     format!("{SUPERSEDED}{}", option.name)

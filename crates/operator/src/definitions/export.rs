@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::IntoIter;
 
-use ringway_jobs::definition::Value;
+use ringway_jobs::definition::{Definition, Value};
 use ringway_jobs::words::{Ask, to_json};
 use ringway_protocol::name::is_internal;
 use ringway_protocol::{Code, QueueId};
@@ -64,7 +64,15 @@ impl Export {
         let mut queue = read(server, &name, id, &mut self.bindings).await?;
         // A cluster needs no word for this, and a single server would refuse it.
         let is_usual = queue.options.get("level") == Some(&Value::from("replicated"));
-        queue.options = queue.options.only(|option| option.name != "level" || !is_usual);
+        // Naming the built-in limit would make it a ceiling for the attempts of jobs.
+        let built_in = Definition::default().values();
+        let is_implicit = !queue.has_chosen_deliveries
+            && queue.options.get("deliveries_max") == built_in.get("deliveries_max");
+        queue.options = queue.options.only(|option| match option.name {
+            "level" => !is_usual,
+            "deliveries_max" => !is_implicit,
+            _ => true,
+        });
         let (schedules, sqs) = (Schedules::of(id), queue.sqs.take());
         let text = tables(&name, queue);
         self.begun = Some(Begun { name, schedules, sqs, may_see_payloads: false });

@@ -150,6 +150,14 @@ impl Store {
         pieces.map(|piece| (piece.sequence, piece.end())).collect()
     }
 
+    /// Returns true if a group that has consumers, or may be the first to get some, needs a job.
+    pub(super) fn is_unfinished(&self, queue: QueueId, id: &str) -> bool {
+        self.find_job(queue, id).is_ok_and(|(queue, job, group)| {
+            let one = || queue.message(&self.segments, job.sequence);
+            !job.state.is_finished() && !one().is_some_and(|it| self.is_passed(queue, group, &it))
+        })
+    }
+
     /// Returns true if a job is unfinished only because its group has never had a consumer.
     fn is_passed(&self, queue: &Queue, own: usize, one: &Piece) -> bool {
         let mut used = queue.groups.iter().filter(|(_, group)| group.is_used()).peekable();

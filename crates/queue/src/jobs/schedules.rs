@@ -338,8 +338,7 @@ impl Store {
         now: Now,
     ) -> Result<(), Refused> {
         if let Some(Run { id, .. }) = entry.last.as_ref().filter(|_| !entry.rule.overlap)
-            && (self.find_job(queue, id).is_ok_and(|(_, job, _)| !job.state.is_finished())
-                || self.has_running_instance(queue, id))
+            && (self.is_unfinished(queue, id) || self.has_running_instance(queue, id))
         {
             return Err(OVERLAPS.into());
         }

@@ -318,9 +318,9 @@ impl Catalog {
         let level = match options.level {
             Level::Memory => usual,
             Level::OnlyMemory if !has_journal => Level::Memory,
-            Level::Written | Level::Durable if !has_journal => {
-                unsupported("the server keeps messages in memory only: start it with --data")?
-            }
+            Level::Written | Level::Durable if !has_journal => unsupported(
+                "the server keeps messages in memory only: start it without --in-memory",
+            )?,
             Level::Replicated if self.defaults.level != Level::Replicated => {
                 unsupported("the level 'replicated' needs a cluster: see docs/cluster.md")?
             }

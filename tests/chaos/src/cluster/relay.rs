@@ -164,11 +164,14 @@ impl Ledger {
     fn settle(&mut self, Held { place, taken, numbers, .. }: &Held) -> Result<(), Error> {
         if !(place + 1).is_multiple_of(STAGES) {
             let (next, batch) = (self.queues[place + 1], batch_of(numbers));
-            return self.client.transfer(taken, &[taken.all()], next, &batch).map(drop);
+            return match self.client.transfer(taken, &[taken.all()], next, &batch) {
+                Err(Error::TransferLate(_)) => Ok(()),
+                transferred => transferred.map(drop),
+            };
         }
         let new = numbers.iter().filter(|number| self.owed.remove(&(**number, place / STAGES)));
         self.arrived += new.count() as u64;
-        self.client.ack(taken, &[taken.all()]).map(drop)
+        self.client.ack(taken, &[taken.all()]).or_else(Error::allow_late).map(drop)
     }
 }
 

@@ -18,12 +18,7 @@ async function showFailures({ queue, failed }) {
   const mending = (verb, done, choose) =>
     acting(
       () => post(["failures", verb], { queue }, JSON.stringify(choose())),
-      ({ count, left }) => {
-        const why =
-          "are gone, were cancelled or put again, wait behind another one with their key, " +
-          "or their queue refuses them";
-        return `${counted(count, "job")} ${done}.${left ? ` ${left} ${why}.` : ""}`;
-      },
+      ({ count }) => `${counted(count, "job")} ${done}.`,
     );
   const buttons = (label, which, choose) => [
     askingButton(`Retry${label}`, `Run ${which} again?`, mending("retry", "retried", choose)),

@@ -15,7 +15,7 @@ async function showQueue(view) {
   const alter = (change) => acting(() => ofQueue(name, "alter", change));
   const redrive = acting(
     () => ofQueue(name, "redrive"),
-    ({ moved, refused }) => `${moved} returned, ${refused} refused.`,
+    ({ moved }) => `${moved} returned.`,
   );
   const hasDead = shownQueues.some((it) => it.name === name && it.cause === "dead_letters");
   const hasJobs = !/\.(dead|flow)$/.test(name) && queue.parts < 2;
@@ -173,19 +173,13 @@ const folded = (title, text, more) =>
 /** The buttons of a message. A leased one belongs to its consumer. */
 function actionsOn(queue, { sequence, state }) {
   if (state === "leased") return [];
-  const missing = `No. ${sequence} is gone or leased: nothing was done.`;
   const remove = acting(
     () => ofQueue(queue, "remove", { sequence }),
-    ({ removed }) => (removed ? `No. ${sequence} was removed.` : missing),
+    () => `No. ${sequence} was removed.`,
   );
   const replay = acting(
     () => ofQueue(queue, "replay", { sequence }),
-    ({ moved, refused }) => {
-      if (moved) return `No. ${sequence} is back in its queue.`;
-      const why = "its queue is full, paused, gone or forbidden, or it was cancelled or put again";
-      if (refused) return `No. ${sequence} stays: ${why}.`;
-      return `No. ${sequence} is gone, leased, or behind one with its key: nothing was done.`;
-    },
+    () => `No. ${sequence} is back in its queue.`,
   );
   return [
     queue.endsWith(".dead") && state === "ready" && button("Retry", replay),

@@ -49,13 +49,10 @@ fn jobs_are_put_retried_awaited_cancelled_and_deleted() {
         let failed =
             JobFailure { error: "no card".into(), dead_letter: true, ..Default::default() };
         finish(&mut queues, Outcome::Failed(failed.clone())).await;
-        for is_there in [true, false] {
-            assert_eq!(
-                jobs.remove_message(one(Some(1))).await.unwrap().get_ref().removed,
-                is_there
-            );
-            assert_eq!(jobs.replay_message(one(Some(0))).await.unwrap().get_ref().moved, is_there);
-        }
+        assert!(jobs.remove_message(one(Some(1))).await.unwrap().get_ref().removed);
+        assert!(jobs.replay_message(one(Some(0))).await.unwrap().get_ref().moved);
+        assert_eq!(code(jobs.remove_message(one(Some(1))).await), Code::AlreadyExists);
+        assert_eq!(code(jobs.replay_message(one(Some(0))).await), Code::AlreadyExists);
         finish(&mut queues, Outcome::Failed(failed)).await;
         assert_eq!(jobs.retry_job(job("a")).await.unwrap().get_ref().state(), JobState::Waiting);
         let wait =
