@@ -117,6 +117,7 @@ impl Run<'_> {
         self.watch(|| clients.is_finished())?;
         let drained = clients.join().map_err(|_| "the clients have panicked")?;
         let [done, refused] = drained.map_err(|why| self.with_logs(&why))?;
+        self.servers.await_room().map_err(|why| self.with_logs(&format!("in the end, {why}")))?;
         Ok(format!(
             "{done} requests carried out, {refused} refused, {fault:?}; a server had {} MiB, and a \
              command {command_mib} MiB",

@@ -57,6 +57,13 @@ impl Servers {
         }
     }
 
+    /// Waits until all hosts have room again, and have caught up.
+    pub fn await_room(&mut self) -> Result<(), String> {
+        let Self::Cluster { hosts, .. } = self else { return Ok(()) };
+        let may_be_full = std::mem::take(&mut hosts.may_be_full);
+        hosts.whole().map(|_| hosts.may_be_full = may_be_full)
+    }
+
     /// The address for callers and pools.
     pub fn address(&self) -> String {
         match self {

@@ -55,7 +55,10 @@ pub fn cause(
         }
         Fault::MoveLeader => {
             let next = (hosts.whole()? + 1) % count;
-            hosts.ask(host, &format!("lead {}", ip(next))).and_then(|_| last())
+            match hosts.ask(host, &format!("lead {}", ip(next))) {
+                Err(why) if !hosts.is_full(next) => Err(why),
+                _ => last(),
+            }
         }
         Fault::LoseGroup => hosts.lose_group(chance, time),
         Fault::KillAll => {

@@ -26,6 +26,7 @@ pub struct Hosts {
     /// The Raft groups into which it has to be split.
     pub groups: Option<u8>,
     /// Whether a host with a full disk counts as well, because the load keeps the disks full.
+    /// It catches up only when messages are consumed.
     pub may_be_full: bool,
 }
 
@@ -165,11 +166,20 @@ impl Hosts {
         }
     }
 
+    /// Returns true if the load has filled the disk of a host, which then cannot lead.
+    pub fn is_full(&self, host: usize) -> bool {
+        let is_full =
+            |it: &Value| self.host_at(&it["address"]) == Some(host) && it["disk"] == "full";
+        let statuses = [self.status.clone(), self.ask(host, "ls").unwrap_or_default()];
+        self.may_be_full && statuses.iter().any(|it| list(&it["members"]).iter().any(is_full))
+    }
+
     fn leader_of_all(&self, status: &Value) -> Option<usize> {
         let is_well = |it: &Value| {
             let votes = it["role"] == "leader" || it["role"] == "follower";
-            let has_disk = it["disk"] == "ok" || self.may_be_full && it["disk"] == "full";
-            votes && it["reachable"] == true && has_disk && it["lag"].as_u64() < Some(50)
+            let has_all = it["disk"] == "ok" && it["lag"].as_u64() < Some(50);
+            let is_full = self.may_be_full && it["disk"] == "full";
+            votes && it["reachable"] == true && (has_all || is_full)
         };
         let (members, count) = (status["members"].as_array()?, self.servers.len());
         let led = members.iter().map(|member| list(&member["groups"]).len() as u64).sum::<u64>();
