@@ -453,3 +453,7 @@ const _: () = assert!(
 const _: () = assert!(SUBSCRIPTIONS_MAX <= 1 << 24, "a subscription's id has 24 bits for its slot");
 const _: () = assert!(HOLDS_MAX < REQUESTS_IN_FLIGHT_MAX as usize, "a hold is a request in flight");
 const _: () = assert!(HANDOFF_SLOTS >= 2, "one batch in flight, one being filled");
+
+/// Names of deleted queues that a shard remembers, so that workflows do not create them again. It
+/// then forgets the older half.
+pub const DELETED_NAMES_MAX: usize = 1_024;

@@ -5,6 +5,7 @@ mod admission;
 mod chunks;
 mod control;
 pub(crate) mod define;
+mod deleted;
 mod finish;
 mod moves;
 mod owners;
@@ -87,6 +88,7 @@ pub struct Performer {
     /// The figures of the queues in the last hour.
     pub history: History,
     pub(crate) oversight: survey::Oversight,
+    deleted: deleted::Deleted,
     /// Checks the permissions of users.
     pub gate: Rc<Gate>,
     /// Records how long traced messages take, if the program collects spans.
@@ -214,6 +216,7 @@ impl Performer {
             spreads: Spreads::new(partitions),
             history: History::new(),
             oversight: survey::Oversight::default(),
+            deleted: deleted::Deleted::default(),
             gate: Rc::default(),
             traces: None,
             stats,

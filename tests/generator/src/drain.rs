@@ -2,7 +2,7 @@
 //! have to be able to finish all messages and instances. Nothing is purged for that, and only
 //! failed instances are cancelled, since they keep their room until an operator acts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringway_checker::Ask;
 use ringway_checker::chance::Chance;
@@ -242,6 +242,11 @@ impl Drain<'_> {
             self.workflows(queue, instances.iter().map(|it| json!({ "show": it["id"] })))?;
         let steps =
             shown.iter().flat_map(|it| list(&it["steps"]).iter().map(move |step| (it, step)));
+        // A workflow does not create a queue again that the load has deleted.
+        let stuck = steps.clone().filter(|(instance, _)| !instance["stuck"].is_null());
+        for name in BTreeSet::from_iter(stuck.filter_map(|(_, step)| step["queue"].as_str())) {
+            self.ask(Request::Declare { name, options: None })?;
+        }
         let signals = steps.filter(|(_, it)| it["queue"].is_null() && it["state"] == "running");
         let signals = signals.map(|(instance, step)| {
             json!({ "signal": { "id": instance["id"], "step": step["name"], "result": "[]" } })

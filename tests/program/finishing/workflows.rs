@@ -84,13 +84,31 @@ fn a_paused_workflow_never_has_both_results_and_options_that_drop_them() {
 }
 
 #[test]
-fn a_start_that_is_dropped_after_its_put_is_counted_and_logged() {
-    let mut server = Server::start(&["--shards", "2"]);
+fn a_later_start_with_the_id_of_an_instance_is_a_duplicate_or_a_dead_letter() {
+    let server = Server::start(&["--shards", "2"]);
     let client = server.client();
     defined(&client, "order", "[a]\nqueue = 'a'\n");
-    server.queue(&["put", "order.flow", "x", "y", "z", "--key", "ann", "--delay", "50ms"]).well();
-    until("two are counted", || figure(&client, "order.flow", "duplicates") == 2);
-    assert!(server.next_line_with("order.flow has dropped a start").contains("instance 'ann'"));
+    server.queue(&["put", "order.flow", "x", "x", "y", "--key", "ann", "--delay", "50ms"]).well();
+    until("one is refused", || figure(&client, "order.flow", "dead_lettered") == 1);
+    assert_eq!(figure(&client, "order.flow", "duplicates"), 1);
+    assert_eq!(text(&take(&client, "a"), None), "x");
+    let letter = take(&client, "order.flow.dead");
+    assert_eq!(text(&letter, None), "y");
+    assert!(text(&letter, Some("ringway-error")).contains("another input"));
+}
+
+#[test]
+fn a_workflow_waits_for_a_queue_that_was_deleted() {
+    let server = Server::start(&["--shards", "12"]);
+    let client = server.client();
+    defined(&client, "order", "[a]\nqueue = 'a'\n");
+    client.delete(client.declare("a", None).expect("declared")).expect("deleted");
+    let order = client.workflow("order");
+    order.start("1", b"x").expect("started");
+    let stuck = || order.state("1").expect("it exists").stuck.unwrap_or_default();
+    until("it says why it waits", || stuck().contains("was deleted"));
+    assert!(client.open("a").is_err());
+    client.declare("a", None).expect("declared");
     assert_eq!(text(&take(&client, "a"), None), "x");
 }
 

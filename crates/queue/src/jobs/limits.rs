@@ -33,7 +33,12 @@ impl Store {
 
     /// Refuses a name in another partition for a queue with controls, schedules or settings.
     /// Clients answer `OtherShard` by moving the messages to a new queue, which would lose these.
-    pub fn check_movable(&self, id: QueueId) -> Result<(), Rejection> {
+    pub fn check_movable(&self, id: QueueId, now: Now) -> Result<(), Rejection> {
+        if self.remembers_ids(id, now) {
+            let sentence = "the new name belongs to another partition, where the deduplication \
+                            ids of recent puts cannot follow: wait until they are forgotten";
+            return Err(Rejection::new(Code::Conflict, sentence));
+        }
         let sentence = "the new name belongs to another partition, where limits, tracked jobs, \
                         schedules and the settings of SQS cannot follow: declare a new queue, and \
                         move the messages";

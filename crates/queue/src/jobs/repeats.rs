@@ -150,6 +150,22 @@ impl Store {
         pieces.map(|piece| (piece.sequence, piece.end())).collect()
     }
 
+    /// Refuses a start that has the id of an instance, and does not repeat the start of that.
+    pub(super) fn check_repeated_start(
+        &self,
+        flow: QueueId,
+        id: &str,
+        start: &Record<'_>,
+    ) -> Result<(), Rejection> {
+        let Some(old) = self.origin_of_instance(flow, id) else { return Ok(()) };
+        let (new, text) = (Label::of(start), |bytes| str::from_utf8(bytes).unwrap_or_default());
+        old.check_repeat(text(new.tenant), text(new.owner))?;
+        if keeps_earlier(start) {
+            return Ok(());
+        }
+        self.workflows.all[&(flow.slot() as u32)].workflow.check_input(id, start.payload)
+    }
+
     /// Returns true if a group that has consumers, or may be the first to get some, needs a job.
     pub(super) fn is_unfinished(&self, queue: QueueId, id: &str) -> bool {
         self.find_job(queue, id).is_ok_and(|(queue, job, group)| {
@@ -234,15 +250,8 @@ impl Store {
             let placement =
                 scratch.together.map_or_else(|| scratch.placements[index], Placement::Priority);
             let starts_now = matches!(placement, Placement::Priority(log) if log != SCHEDULED);
-            if let Some(old) = old {
-                let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
-                let new = Label::of(&record);
-                old.check_repeat(text(new.tenant), text(new.owner))?;
-                if !keeps_earlier(&record) {
-                    self.workflows.all[&(put.queue.slot() as u32)]
-                        .workflow
-                        .check_input(id, record.payload)?;
-                }
+            if old.is_some() {
+                self.check_repeated_start(put.queue, id, &record)?;
             } else if let Some(first) = firsts.get(id).filter(|_| record.own_id().is_none()) {
                 check_same(first, &record)?;
             } else {

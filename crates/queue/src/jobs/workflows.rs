@@ -200,16 +200,19 @@ impl Store {
         if !is_dropped {
             return;
         }
-        // The put was answered earlier, so its sender may never learn of this.
-        let flow = self.catalog.at_mut(slot);
-        flow.counters.duplicates += 1;
+        // The put was answered earlier, so only a dead letter can tell of a conflict.
+        let id = ringway_workflows::id_of_start(record).unwrap_or_default();
+        let Err(why) = self.check_repeated_start(queue, id, record) else {
+            return self.catalog.at_mut(slot).counters.duplicates += 1;
+        };
+        let Err(refusal) = self.reject_taken(slot, (record, sequence), why, now) else { return };
+        let entry = self.workflows.lend(&mut self.catalog, slot).expect("it has just acted");
         if now.ms() >= entry.quiet_until_ms {
             entry.quiet_until_ms = now.ms() + QUIET_MS;
-            log::warn!(
-                "{} has dropped a start as a duplicate, because there is an instance '{}': give \
-                 each start its own id",
-                flow.name.as_str(),
-                ringway_workflows::id_of_start(record).unwrap_or_default()
+            log::error!(
+                "{} has lost a start with the id of the instance '{id}', since it cannot become a \
+                 dead letter: {refusal}",
+                self.catalog.at(slot).name.as_str()
             );
         }
     }

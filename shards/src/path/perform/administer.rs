@@ -229,6 +229,7 @@ impl Performer {
         number: u8,
     ) -> Result<(QueueId, bool), Rejection> {
         let declared = self.stores.at(partition).declare_part(name, options, number)?;
+        self.deleted.forget(name);
         self.update_queue_count();
         Ok(declared)
     }
@@ -241,7 +242,7 @@ impl Performer {
             return Err(Rejection::new(Code::Conflict, sentence));
         }
         if self.stores.partitions().named(name) != queue.partition() {
-            self.stores.get(queue).check_movable(queue)?;
+            self.stores.get(queue).check_movable(queue, self.now)?;
             let sentence = "queues of that name live in another partition: declare, move, delete";
             return Err(Rejection::new(Code::OtherShard, sentence));
         }
@@ -269,7 +270,9 @@ impl Performer {
     /// Deletes a queue of this shard. Returns how many messages it held. The caller must remove the
     /// queue's bindings on all shards.
     pub fn delete(&mut self, queue: QueueId) -> Result<u64, Rejection> {
+        let name = self.name_of(queue)?;
         let removed = self.stores.of(queue).delete(queue)?;
+        self.deleted.note(name);
         self.update_queue_count();
         Ok(removed)
     }

@@ -67,8 +67,11 @@ impl Performer {
     }
 
     /// Refuses to create queues while memory is short. This does not concern parts and dead-letter
-    /// queues of existing queues, since their messages need a place.
+    /// queues of existing queues, or those of waiting steps, since their messages need a place.
     pub(in crate::path) fn may_make(&self, name: &str) -> Result<(), Rejection> {
+        if self.deleted.is_awaited(name) {
+            return Ok(());
+        }
         if self.shortage >= Shortage::Growth && name != REPORTS && self.stores.open(name).is_err() {
             return Err(LAST_ROOM);
         }

@@ -319,6 +319,7 @@ impl Performer {
         Ok(match (self.stores.open(name), post) {
             // Also while room is short, since only its steps let an instance end.
             (Err(_), Post::Step) => {
+                self.deleted.check_step(name)?;
                 self.declare_part(self.stores.partitions().named(name), name, None, 0)?.0
             }
             (Err(_), Post::Report) => self.declare(name, Some(report_options()))?.0,

@@ -6,11 +6,11 @@
 //! queue refuses a message, this is counted and its letter is [pending](super::pending), so it is
 //! neither lost nor delivered again.
 //!
-//! [`Store::send_dead_letters`] makes every dead letter, whatever its cause.
+//! [`Store::send_dead_letters`] makes the dead letter of every message that is still in its queue.
 
 use ringway_protocol::record::{REPEATS, REPLY_TO};
-use ringway_protocol::request::Put;
-use ringway_protocol::{FullPolicy, QueueId, QueueOptions, Records, Rejection, record};
+use ringway_protocol::request::{DEFAULT_GROUP_NAME, Put};
+use ringway_protocol::{FullPolicy, QueueId, QueueOptions, Record, Records, Rejection, record};
 use ringway_workflows::{SUFFIX, names_step};
 
 use super::returning::REFUSED_MS;
@@ -195,6 +195,36 @@ impl Store {
             }
         }
         outcome
+    }
+
+    /// Makes a dead letter of a message that the server itself has taken for the default group.
+    pub(crate) fn reject_taken(
+        &mut self,
+        slot: u32,
+        (record, sequence): (&Record<'_>, u64),
+        why: Rejection,
+        now: Now,
+    ) -> Result<(), Rejection> {
+        if self.segments.changes.lacks_last_room(slot) {
+            return Err(FULL);
+        }
+        let (mut original, mut bytes) = (Vec::new(), Vec::new());
+        record.write(&mut original);
+        let letter = DeadLetter {
+            reason: Reason::Rejected,
+            queue: self.catalog.at(slot).name.as_str(),
+            group: DEFAULT_GROUP_NAME,
+            message: &Piece::unseen(sequence, 0, 0, 1),
+            put_ms: now.ms(),
+            died_ms: now.wall_ms,
+            now,
+        };
+        letter.write(&original, Some(&LastError::new(why.sentence, "")), &mut bytes);
+        self.put_dead_letters(slot, &bytes, 1, Leeway::Unlimited, now)?;
+        self.segments.changes.journal.use_room(bytes.len());
+        self.segments.spender.spend(bytes.len() as u64);
+        self.catalog.at_mut(slot).groups.at_mut(0).counters.dead_lettered += 1;
+        Ok(())
     }
 
     /// Returns true if the dead-letter queue of the queue in `slot` is too full for this number of

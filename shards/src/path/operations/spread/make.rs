@@ -424,7 +424,8 @@ impl Make {
             stores.of(home).note_parts_gone(home, order, &spreads.parts(home));
             if is_new && !self.is_dead_letters {
                 // The queue may have been deleted meanwhile.
-                let _ = runner.performer.delete(home);
+                let _ = runner.performer.stores.of(home).delete(home);
+                runner.performer.update_queue_count();
             }
             for part in new {
                 let body = |out: &mut Vec<u8>| out.extend_from_slice(&part.0.to_le_bytes());
