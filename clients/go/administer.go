@@ -67,8 +67,15 @@ const (
 	PauseBoth         = PausePuts | PauseTakes
 )
 
-// Pause stops puts, takes or both. It replaces an earlier pause.
+// Pause stops puts, takes or both. What was paused before stays paused.
 func (q *Queue) Pause(ctx context.Context, what Paused) error {
+	if what == PausePuts || what == PauseTakes {
+		before, err := q.Stats(ctx)
+		if err != nil {
+			return err
+		}
+		what |= before.Paused
+	}
 	_, err := q.do(ctx, request{kind: wire.Pause, tail: wire.Body{uint8(what)}.Zeros(7)})
 	return err
 }

@@ -71,6 +71,7 @@ func TestEachWayToSettleAMessage(t *testing.T) {
 	}
 	equal(t, letters, []string{"no such \uFFFD customer"})
 	check(t, q.Pause(ctx, ringway.PausePuts))
+	check(t, q.Pause(ctx, ringway.PauseTakes))
 	moved, refused, err := q.Redrive(ctx)
 	is(t, err, ringway.ErrMoveRefused)
 	equal(t, []uint64{moved, refused}, []uint64{0, 1})

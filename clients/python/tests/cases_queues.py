@@ -33,6 +33,8 @@ async def case_alter_pause_rename(client: Client, name: str) -> None:
     with pytest.raises(ringway.Paused):
         await queue.put(b"x")
     assert (await queue.describe()).paused == "puts"
+    await queue.pause("takes")
+    assert (await queue.describe()).paused == "both"
     await queue.resume()
     await queue.put(b"x")
     engine = client.carrier.engine

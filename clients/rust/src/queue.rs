@@ -79,9 +79,6 @@ impl<L: Link> Named<L> {
     async fn take(&self, options: &TakeOptions) -> Result<Taken, Error> {
         let mut taken = self.note(self.hub.take(self.id().await?, options).await)?;
         taken.track(Some(Arc::clone(&self.hub) as _), None);
-        if taken.has_blobs {
-            Box::pin(self.hub.load_all(&mut taken)).await?;
-        }
         Ok(taken)
     }
 }

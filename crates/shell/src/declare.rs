@@ -86,8 +86,13 @@ pub fn run(session: &mut Session, arguments: &DeclareArguments) -> Outcome {
         };
         let others = all.only(|it| it.is_feature() && is_other(it));
         if !created && !others.is_empty() {
-            let values = Vec::from_iter(others.iter().map(|(name, it)| format!("{name} {it}")));
-            let sentence = format!("{name} was there already, and has {}", values.join(", "));
+            let values = others.iter().map(|(name, value)| match value.to_string() {
+                text if text.is_empty() => format!("no {name}"),
+                text => format!("{name} {text}"),
+            });
+            let values = Vec::from_iter(values).join(", ");
+            let sentence =
+                format!("{name} was there already, and keeps what was altered: {values}");
             return session.answer(&document, &sentence);
         }
     }

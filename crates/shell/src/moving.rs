@@ -344,23 +344,22 @@ fn report(session: &Session, moved: MovedAll, how: &str) -> Outcome {
 pub fn rename(session: &mut Session, arguments: &RenameArguments) -> Outcome {
     let RenameArguments { name, to } = arguments;
     let queue = session.open(name)?;
-    let renamed = session.client.rename_or_move(queue, to).map_err(failure)?;
+    let renamed = session.client.rename_or_move(queue, to).map_err(|error| match error {
+        ringway_client::Error::MoveRefused(_) => Failure::failed(
+            format!("{error}, so {name} and {to} both exist"),
+            format!("settle leased ones, then: ringway queue move {name} {to}"),
+        ),
+        error => failure(error),
+    })?;
     let document = json!({
         "queue": to,
         "id": renamed.queue.0.to_string(),
         "moved": renamed.moved,
-        "left": renamed.left,
+        "left": 0,
     });
     let sentence = match renamed.moved {
         0 => format!("{name} is {to} now"),
         moved => format!("{name} is {to} now, in another partition; {} moved", counted(moved)),
     };
-    session.answer(&document, &sentence)?;
-    if renamed.left > 0 {
-        return Err(Failure::failed(
-            format!("{} stayed in {name}, which is still there", counted(renamed.left)),
-            format!("settle leased ones, then: ringway queue move {name} {to}"),
-        ));
-    }
-    Ok(())
+    session.answer(&document, &sentence)
 }

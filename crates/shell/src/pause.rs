@@ -65,7 +65,7 @@ fn change(session: &mut Session, arguments: &PauseArguments, pauses: bool) -> Ou
             return session.answer(&document, &format!("{name} goes on"));
         }
     };
-    session.client.pause(queue, paused).map_err(failure)?;
+    session.client.set_pause(queue, Some(paused)).map_err(failure)?;
     let word = word(paused);
     session.answer(&json!({ "queue": name, "paused": word }), &format!("{name} paused: {word}"))
 }

@@ -147,7 +147,10 @@ fn take(
         group,
         ..TakeOptions::default()
     };
-    session.client.take(queue, &options).map_err(failure)
+    // Long payloads are read one by one.
+    let mut taken = Taken::default();
+    session.client.take_into(queue, &options, &mut taken).map_err(failure)?;
+    Ok(taken)
 }
 
 /// Says so if a full queue has dropped messages before those of a delivery.

@@ -40,6 +40,8 @@ fn a_declaration_names_the_altered_rate_that_it_keeps_and_apply_replaces_it() {
         let ran = queue(&server, words);
         assert!(ran.code == Some(0) && ran.stderr.contains("5/s"), "{ran:?}");
     }
+    queue(&server, "alter api --rate 0").well();
+    assert!(queue(&server, "declare api --rate 10/s").stderr.contains("no rate"));
     apply(&server, &file);
     assert_eq!(export(&server).well(), file);
 }
@@ -109,4 +111,15 @@ fn a_server_does_not_start_without_a_protection_whose_variable_is_empty() {
         let flag = format!("--{}", name.to_lowercase().replace('_', "-"));
         assert!(ran.code == Some(2) && ran.stderr.contains(&flag), "{ran:?}");
     }
+}
+
+#[test]
+fn a_rename_does_not_forget_deduplication_ids() {
+    let server = Server::start(&["--shards=2"]);
+    for words in ["declare old", "put old a --dedup-id 7"] {
+        queue(&server, words).well();
+    }
+    assert!(queue(&server, "rename old new").one_line(1).contains("deduplication ids"));
+    queue(&server, "put old a --dedup-id 7").well();
+    assert_eq!(super::ready(&server.client(), "old"), 1);
 }

@@ -97,8 +97,8 @@ methods_of_both! {
     ) -> Result<Message<'b>, Error>;
 }
 
-/// The longest payload that a [`Queue`](crate::Queue) loads by itself: all that a server accepts by
-/// default, with the headers of SQS.
+/// The longest payload that a take loads by itself: all that a server accepts by default, with the
+/// headers of SQS.
 const LOADED_BYTES_MAX: u64 = 17 << 20;
 
 /// Returns the blob of a message, unless it was loaded.

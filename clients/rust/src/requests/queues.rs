@@ -143,17 +143,24 @@ client_methods! {
         Ok(renamed)
     }
 
-    /// Pauses a queue's puts, its takes, or both, until [`Client::resume`]. This replaces an
-    /// earlier pause.
+    /// Pauses a queue's puts, its takes, or both, until [`Client::resume`]. What was paused before
+    /// stays paused.
     fn pause(&self, queue: QueueId, what: Paused) -> Result<(), Error> {
-        let (puts, takes) = (what != Paused::Takes, what != Paused::Puts);
-        self.call_on(queue, |queue| Request::Pause { queue, puts, takes }, done).await
+        let is_both = what == Paused::Both
+            || self.describe(queue).await?.paused.is_some_and(|before| before != what);
+        self.set_pause(queue, Some(if is_both { Paused::Both } else { what })).await
     }
 
     /// Resumes a queue's puts and takes.
     fn resume(&self, queue: QueueId) -> Result<(), Error> {
-        let resume = |queue| Request::Pause { queue, puts: false, takes: false };
-        self.call_on(queue, resume, done).await
+        self.set_pause(queue, None).await
+    }
+
+    /// Pauses exactly these requests of a queue, and resumes the others.
+    fn set_pause(&self, queue: QueueId, paused: Option<Paused>) -> Result<(), Error> {
+        let puts = paused.is_some_and(|what| what != Paused::Takes);
+        let takes = paused.is_some_and(|what| what != Paused::Puts);
+        self.call_on(queue, |queue| Request::Pause { queue, puts, takes }, done).await
     }
 
     /// The figures of one queue, one row.

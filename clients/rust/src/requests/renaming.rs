@@ -5,7 +5,7 @@ use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::{Code, FullPolicy, Level, QueueId, QueueOptions};
 
 use super::queues::Described;
-use super::{MoveOptions, Paused};
+use super::{MoveOptions, MovedAll, Paused};
 #[cfg(doc)]
 use crate::Client;
 use crate::error::Error;
@@ -19,8 +19,6 @@ pub struct Renamed {
     pub queue: QueueId,
     /// Messages that were moved, if another shard owns the new name.
     pub moved: u64,
-    /// Messages that stayed. The queue of the old name then still exists.
-    pub left: u64,
 }
 
 /// State that cannot move to another shard, by the figure that shows it.
@@ -48,9 +46,10 @@ client_methods! {
     /// cannot move to another shard is refused in advance with [`Code::OtherShard`]: a spread
     /// queue, groups other than `default`, messages that are not ready or are kept, a
     /// deduplication window, replaced dead letters, and more messages than `drop-oldest` allows.
+    /// If messages have to stay, both queues exist, and the error is [`Error::MoveRefused`].
     fn rename_or_move(&self, queue: QueueId, name: &str) -> Result<Renamed, Error> {
         match self.rename(queue, name).await {
-            Ok(queue) => return Ok(Renamed { queue, moved: 0, left: 0 }),
+            Ok(queue) => return Ok(Renamed { queue, moved: 0 }),
             Err(Error::Refused { code: Code::OtherShard, .. }) => {}
             Err(error) => return Err(error),
         }
@@ -68,9 +67,7 @@ client_methods! {
             ));
         }
         let renamed = self.carry(queue, &old, name).await?;
-        if renamed.left == 0 {
-            self.carry(dead_letters, &old_dead, &dead_name).await?;
-        }
+        self.carry(dead_letters, &old_dead, &dead_name).await?;
         Ok(renamed)
     }
 }
@@ -148,10 +145,9 @@ impl<L: Link> Hub<L> {
             return Err(refused(Code::Conflict, sentence));
         }
         let carried = self.carry_to(queue, old, new).await;
-        if !matches!(carried, Ok(Renamed { left: 0, .. })) {
+        if carried.is_err() {
             // The first error is more useful than a later one.
-            let restored = self.restore_pause(queue, old.paused).await;
-            return carried.and_then(|renamed| restored.map(|()| renamed));
+            let _ = self.set_pause(queue, old.paused).await;
         }
         carried
     }
@@ -187,14 +183,10 @@ impl<L: Link> Hub<L> {
         if left == 0 {
             self.delete(queue).await?;
         }
-        self.restore_pause(new, old.paused).await?;
-        Ok(Renamed { queue: new, moved, left })
-    }
-
-    async fn restore_pause(&self, queue: QueueId, paused: Option<Paused>) -> Result<(), Error> {
-        match paused {
-            Some(what) => self.pause(queue, what).await,
-            None => self.resume(queue).await,
+        self.set_pause(new, old.paused).await?;
+        match left {
+            0 => Ok(Renamed { queue: new, moved }),
+            refused => Err(Error::MoveRefused(MovedAll { moved, refused })),
         }
     }
 }

@@ -108,11 +108,15 @@ client_methods! {
     fn take(&self, queue: QueueId, options: &TakeOptions) -> Result<Taken, Error> {
         let mut taken = Taken::default();
         self.take_into(queue, options, &mut taken).await?;
+        if taken.has_blobs {
+            Box::pin(self.load_all(&mut taken)).await?;
+        }
         Ok(taken)
     }
 
     /// Like [`Client::take`], but replaces the content of `taken`, also after an error, and reuses
-    /// its memory. Returns the number of messages.
+    /// its memory. Payloads over 64 KiB stay on the server until [`Client::body`] reads them.
+    /// Returns the number of messages.
     fn take_into(
         &self,
         queue: QueueId,

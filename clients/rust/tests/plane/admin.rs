@@ -96,6 +96,8 @@ fn a_queue_is_paused_and_resumed() {
     client.pause(queue, Paused::Puts).unwrap();
     assert_eq!(refusal(client.put(queue, &["y"])), Code::Paused);
     client.pause(queue, Paused::Takes).unwrap();
+    assert_eq!(refusal(client.put(queue, &["y"])), Code::Paused);
+    client.set_pause(queue, Some(Paused::Takes)).unwrap();
     client.put(queue, &["y"]).unwrap();
     assert!(take(&client, queue).is_empty());
     client.pause(queue, Paused::Both).unwrap();

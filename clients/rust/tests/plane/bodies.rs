@@ -15,7 +15,13 @@ fn body(length: usize) -> Vec<u8> {
 fn sent_and_read(client: &Client, queue: QueueId, length: usize) {
     let (sent, message) = (body(length), NewMessage::new("").header("name", "film"));
     client.put_long(queue, &message, &sent).unwrap();
-    let taken = take(client, queue);
+    let loaded = take(client, queue);
+    assert!(loaded.message(0).expect("it was put").record.payload == sent);
+    client.ack(&loaded, &[loaded.all()]).unwrap();
+
+    client.put_long(queue, &message, &sent).unwrap();
+    let mut taken = ringway_client::Taken::default();
+    client.take_into(queue, &TakeOptions::default(), &mut taken).unwrap();
     let message = taken.message(0).expect("it was put");
     assert_eq!(message.header("name"), Some(b"film".as_slice()));
     assert!(client.body(&taken, &message).unwrap() == sent, "{length} bytes come back");
@@ -87,7 +93,8 @@ fn tasks_send_and_read_long_payloads() {
         client.put_long(queue, &NewMessage::new(""), &sent).await.unwrap();
         client.put_from(queue, &NewMessage::new(""), 0, sent.as_slice()).await.unwrap();
         for _ in 0..2 {
-            let taken = client.take(queue, &TakeOptions::default()).await.unwrap();
+            let mut taken = ringway_client::Taken::default();
+            client.take_into(queue, &TakeOptions::default(), &mut taken).await.unwrap();
             let message = taken.message(0).expect("it was put");
             assert!(client.body(&taken, &message).await.unwrap() == sent);
             let (mut streamed, mut read) = (client.read_body(&taken, &message).unwrap(), 0);

@@ -95,7 +95,7 @@ fn a_queue_gets_another_name_on_either_shard() {
     let far = name_elsewhere(queue);
     assert_eq!(refusal(client.rename(queue, &far)), Code::OtherShard);
     let renamed = client.rename_or_move(queue, &far).unwrap();
-    assert_eq!((renamed.moved, renamed.left), (1, 0));
+    assert_eq!(renamed.moved, 1);
     assert_eq!(refusal(client.open("old")), Code::NoSuchQueue);
     assert_eq!(client.open(&far).unwrap(), renamed.queue);
     let near = name_here(renamed.queue);
@@ -129,7 +129,7 @@ fn a_name_of_another_shard_takes_all_along_or_nothing() {
     client.delete_group(queue, "audit").unwrap();
     client.pause(queue, Paused::Puts).unwrap();
     let renamed = client.rename_or_move(queue, &far).unwrap();
-    assert_eq!((renamed.moved, renamed.left), (2, 0));
+    assert_eq!(renamed.moved, 2);
     let now = client.describe(renamed.queue).unwrap();
     let expected = Described { name: far.clone(), options, paused: Some(Paused::Puts), parts: 1 };
     assert_eq!(now, expected);

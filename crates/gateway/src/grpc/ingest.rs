@@ -47,11 +47,18 @@ pub async fn ingest(queues: &Queues, mut messages: Messages) -> Result<Response<
 }
 
 /// `IngestStream`: batch after batch, and one summary.
-pub async fn ingest_stream(
-    queues: &Queues,
-    mut messages: Messages,
-) -> Result<Response<Body>, Status> {
+pub async fn ingest_stream(queues: &Queues, messages: Messages) -> Result<Response<Body>, Status> {
     let mut stream = Stream { queues, name: String::new(), summary: IngestSummary::default() };
+    let Err(why) = put_stream(&mut stream, messages).await else {
+        return Ok(response(&stream.summary));
+    };
+    let IngestSummary { batches, messages, .. } = stream.summary;
+    let sentence =
+        format!("{}; batches put before that: {batches}, with {messages} messages", why.message());
+    Err(Status::with_details(why.code(), sentence, Bytes::copy_from_slice(why.details())))
+}
+
+async fn put_stream(stream: &mut Stream<'_>, mut messages: Messages) -> Result<(), Status> {
     let (mut together, mut next) = (Vec::new(), messages.next().await);
     while let Some(first) = next? {
         let mut bytes = first.len();
@@ -76,7 +83,7 @@ pub async fn ingest_stream(
             None => messages.next().await,
         };
     }
-    Ok(response(&stream.summary))
+    Ok(())
 }
 
 /// What a stream has put so far.

@@ -87,7 +87,7 @@ class Consumer:
             except RingwayError as error:
                 message.leave()
                 raise Unsettled(_UNSETTLED) from error
-            raise Unsettled(f"{_UNSETTLED}. Message {message.sequence} is a dead letter now")
+            raise Unsettled(f"{_UNSETTLED}. Message {message.sequence} is among the dead letters")
 
 
 def _held(reference: ref[Message]) -> held.Held | None:

@@ -267,7 +267,9 @@ class Queue(Source, Scheduled):
         self._place = _Place(number, self._carrier.engine.losses)
 
     async def pause(self, what: Pause = "both") -> None:
-        """Pauses puts, takes, or both, until :meth:`resume`."""
+        """Pauses puts, takes, or both, until :meth:`resume`. What was paused stays paused."""
+        if what in ("puts", "takes") and (await self.describe()).paused not in ("nothing", what):
+            what = "both"
         await self.ask(lambda queue: requests.pause(queue, what))
 
     async def resume(self) -> None:

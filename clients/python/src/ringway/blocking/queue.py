@@ -268,7 +268,9 @@ class Queue(Source, Scheduled):
         self._place = _Place(number, self._carrier.engine.losses)
 
     def pause(self, what: Pause = "both") -> None:
-        """Pauses puts, takes, or both, until :meth:`resume`."""
+        """Pauses puts, takes, or both, until :meth:`resume`. What was paused stays paused."""
+        if what in ("puts", "takes") and (self.describe()).paused not in ("nothing", what):
+            what = "both"
         self.ask(lambda queue: requests.pause(queue, what))
 
     def resume(self) -> None:

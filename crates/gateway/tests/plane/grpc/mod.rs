@@ -133,12 +133,13 @@ fn the_first_refusal_ends_a_stream_and_what_was_before_it_stays() {
         declare(&mut queues, "small", Some(small)).await;
         let empty = [&["1"][..], &["2", "3"], &[], &["4"]];
         let many = [&["1"][..]; 9];
-        for (name, payloads, why) in [
-            ("jobs", &empty[..], Code::InvalidArgument),
-            ("small", &many[..], Code::ResourceExhausted),
+        for (name, payloads, why, before) in [
+            ("jobs", &empty[..], Code::InvalidArgument, "before that: 2, with 3 messages"),
+            ("small", &many[..], Code::ResourceExhausted, "before that: 3, with 3 messages"),
         ] {
             let batches: Vec<_> = payloads.iter().map(|payloads| batch(name, payloads)).collect();
             let ended = ingest.ingest_stream(futures_util::stream::iter(batches)).await;
+            assert!(ended.as_ref().is_err_and(|it| it.message().ends_with(before)), "{ended:?}");
             assert_eq!(code(ended), why, "{name}");
             let stat = queues.stat(StatRequest { queue: name.to_owned() }).await.unwrap();
             assert_eq!(stat.into_inner().figures["ready"], 3, "{name}");
