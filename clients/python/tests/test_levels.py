@@ -35,7 +35,7 @@ def test_a_queue_has_the_level_that_the_program_chose(tmp_path: Path) -> None:
 def test_without_data_every_queue_is_in_memory(address: str, name: str) -> None:
     with ringway.connect(address) as client:
         assert client.declare(name, level="memory").put(b"x").acknowledged == "memory"
-        with pytest.raises(ringway.Unsupported, match="--data"):
+        with pytest.raises(ringway.Unsupported, match="--in-memory"):
             client.declare(f"{name}-2", level="durable")
 
 
