@@ -1,6 +1,7 @@
 //! Judges progress: once the load has stopped, an operator resumes everything, and workers then
 //! have to be able to finish all messages and instances. Nothing is purged for that, and only
-//! failed instances are cancelled, since they keep their room until an operator acts.
+//! failed instances are cancelled, since they keep their room until an operator acts. A very long
+//! drain deletes groups: see [`EVERY_GROUP_NS`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +34,10 @@ const PAGING_NS_MAX: u64 = 10_000_000;
 const AWAITED_MS: u64 = 10_000;
 /// How often a pass returns to the groups that had work.
 const QUICK_ROUNDS: usize = 50;
+/// A hundred groups of a full disk are tens of gigabytes to deliver. After this time, a pass that
+/// has finished the messages of [`GROUPS_MIN`] groups of a queue deletes its further groups.
+const EVERY_GROUP_NS: u64 = 60_000_000_000;
+const GROUPS_MIN: usize = 8;
 /// Later results are short. These are enough to fill the memory and the disk of any run.
 const LONG_RESULTS: u64 = 2_500;
 
@@ -69,7 +74,9 @@ pub trait Stage {
 pub fn drain(generator: &mut Generator, stage: &mut dyn Stage) -> Checked {
     (generator.is_active, generator.is_leaving) = (false, true);
     let (chance, (refusal, pages)) = (generator.chance.fork(), Default::default());
-    let mut drain = Drain { stage, generator, peer: None, chance, results: 0, refusal, pages };
+    let mut drain =
+        Drain { stage, generator, peer: None, chance, began_ns: 0, results: 0, refusal, pages };
+    drain.began_ns = drain.clocks().0;
     drain.until_done("workers cannot finish", Drain::work)?;
     drain.until_done("queues cannot be deleted", Drain::delete_all)?;
     drain.until_done("the room does not return", Drain::put_again)?;
@@ -83,6 +90,7 @@ struct Drain<'a> {
     generator: &'a mut Generator,
     peer: Option<Peer>,
     chance: Chance,
+    began_ns: u64,
     /// How many jobs it has finished with a result.
     results: u64,
     /// The last refusal, which often explains a failure.
@@ -136,11 +144,18 @@ impl Drain<'_> {
             let has_workflow =
                 name.ends_with(".flow") && self.tend_workflow((&name, queue), &mut pass)?;
             // A workflow consumes its default group itself.
-            for (_, group) in groups.iter().filter(|it| !has_workflow || !it.0) {
+            let mut served = 0;
+            for (name, group) in groups.iter().filter(|it| !has_workflow || it.0 != "default") {
                 let is_last = groups.last().is_some_and(|last| last.1 == *group);
+                if served >= GROUPS_MIN && !is_last && name != "default" && self.is_long() {
+                    let operation = GroupOperation::Delete;
+                    self.ask(Request::Group(ChangeGroup { queue, name, operation }))?;
+                    continue;
+                }
                 let consumer = Consumer { queue, group: *group, is_last };
                 let finished = self.finish_some(consumer)?;
                 busy.extend((finished > 0).then_some(consumer));
+                served += usize::from(finished > 0);
                 pass.finished += finished;
             }
             let stat = self.ask(Request::Stat { queue: Some(queue) })?;
@@ -158,9 +173,14 @@ impl Drain<'_> {
         Ok(pass)
     }
 
+    fn is_long(&mut self) -> bool {
+        self.generator.plan.scale == Scale::Large
+            && self.clocks().0 > self.began_ns + EVERY_GROUP_NS
+    }
+
     /// Removes everything that holds a queue's messages back on purpose, or puts new ones. Returns
-    /// its groups, and for each whether it is the default one.
-    fn resume(&mut self, queue: QueueId) -> Checked<Vec<(bool, GroupId)>> {
+    /// its groups with their names.
+    fn resume(&mut self, queue: QueueId) -> Checked<Vec<(String, GroupId)>> {
         if let Reply::Described(it) = self.ask(Request::Describe { queue })?.reply()
             && (it.puts_paused || it.takes_paused)
         {
@@ -192,7 +212,7 @@ impl Drain<'_> {
             let operation = GroupOperation::Alter { flags: GroupFlags::default() };
             self.ask(Request::Group(ChangeGroup { queue, name: group.name, operation }))?;
         }
-        Ok(groups.iter().map(|it| (it.name == "default", it.group)).collect())
+        Ok(groups.iter().map(|it| (it.name.to_owned(), it.group)).collect())
     }
 
     fn remove_late_messages(&mut self, queue: QueueId) -> Checked {
