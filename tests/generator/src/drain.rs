@@ -73,9 +73,9 @@ pub trait Stage {
 /// If a request gets no answer, the work stops before its end, or no put is accepted after it.
 pub fn drain(generator: &mut Generator, stage: &mut dyn Stage) -> Checked {
     (generator.is_active, generator.is_leaving) = (false, true);
-    let (chance, (refusal, pages)) = (generator.chance.fork(), Default::default());
+    let (chance, (refusals, pages)) = (generator.chance.fork(), Default::default());
     let mut drain =
-        Drain { stage, generator, peer: None, chance, began_ns: 0, results: 0, refusal, pages };
+        Drain { stage, generator, peer: None, chance, began_ns: 0, results: 0, refusals, pages };
     drain.began_ns = drain.clocks().0;
     drain.until_done("workers cannot finish", Drain::work)?;
     drain.until_done("queues cannot be deleted", Drain::delete_all)?;
@@ -93,8 +93,8 @@ struct Drain<'a> {
     began_ns: u64,
     /// How many jobs it has finished with a result.
     results: u64,
-    /// The last refusal, which often explains a failure.
-    refusal: String,
+    /// The last request for each refusal since the last progress. They often explain a failure.
+    refusals: BTreeMap<String, String>,
     /// For each workflow, the id after which the next pass looks at its instances.
     pages: BTreeMap<QueueId, String>,
 }
@@ -127,8 +127,9 @@ impl Drain<'_> {
                 return Ok(());
             } else if now.finished > 0 {
                 since_ns = now_ns;
+                self.refusals.clear();
             } else if now_ns > since_ns + PATIENCE_NS {
-                return Err(format!("{failure}: {:?}; last refusal: {}", now.left, self.refusal));
+                return Err(format!("{failure}: {:?}; refusals: {:#?}", now.left, self.refusals));
             }
             let rest_ns_max = if self.pages.is_empty() { REST_NS_MAX } else { PAGING_NS_MAX };
             self.stage.rest(((now_ns - since_ns) / 4).clamp(1_000, rest_ns_max));
@@ -501,7 +502,7 @@ impl Drain<'_> {
                 eprintln!("the drain gets {:.900}", describe_reply(&reply));
             }
             if let Reply::Refused { sentence, .. } = reply {
-                self.refusal = format!("{last:.200}: {sentence}");
+                self.refusals.insert(sentence.to_owned(), format!("{last:.200}"));
             }
         }
         Ok(arrivals)
