@@ -123,3 +123,37 @@ fn a_rename_does_not_forget_deduplication_ids() {
     queue(&server, "put old a --dedup-id 7").well();
     assert_eq!(super::ready(&server.client(), "old"), 1);
 }
+
+#[test]
+fn more_shards_do_not_spread_a_queue_that_needs_one() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let data = format!("--data={}", folder.path().display());
+    let server = Server::start(&["--shards=1", &data]);
+    let names = ["plain", "limited", "jobs", "keys", "ids"];
+    for name in names {
+        queue(&server, &format!("declare {name} --spread 2")).well();
+    }
+    queue(&server, "alter limited --rate 1/h --tenant-rate 1/h").well();
+    for words in ["put jobs x --id 7", "put keys x --key ann", "put ids x --dedup-id 7"] {
+        queue(&server, words).well();
+    }
+    drop(server);
+
+    let server = Server::start(&["--shards=2", &data]);
+    let parts = |name: &str| {
+        let client = server.client();
+        client.describe(client.open(name).expect("it exists")).expect("described").parts
+    };
+    assert_eq!(names.map(parts), [2, 1, 1, 1, 1]);
+    for name in names {
+        queue(&server, &format!("declare {name} --spread 2")).well();
+        queue(&server, &format!("alter {name} --lease 5s")).well();
+    }
+    queue(&server, "alter limited --rate 0").well();
+    assert_eq!(names.map(parts), [2, 1, 1, 1, 1]);
+    run(&["job", "show", "jobs", "7", "--address", &server.address]).well();
+
+    queue(&server, "alter limited --tenant-rate 0").well();
+    queue(&server, "take keys --ack").well();
+    assert_eq!(names.map(parts), [2, 2, 1, 2, 1]);
+}

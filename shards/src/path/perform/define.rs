@@ -108,6 +108,9 @@ impl Performer {
             Patching::Declare(it) => (self.stores.open(&it.name).ok(), &it.options),
             Patching::Alter(queue, patch) => (Some(*queue), patch),
         };
+        if queue.is_some_and(|queue| self.stays_whole(queue)) {
+            return false;
+        }
         let is_spread = |queue| {
             let options = self.stores.get(queue).options(queue);
             self.spreads.has(queue)
@@ -120,6 +123,17 @@ impl Performer {
             _ => matches!(patch.get("spread"), Some(Value::Number(2..))),
         };
         queue.is_some_and(is_spread) || will_be && self.stores.partitions().shards() > 1
+    }
+
+    /// Returns true if a queue has the option `spread`, but needs to remain in one part. A server
+    /// with one shard has allowed both.
+    pub(crate) fn stays_whole(&self, queue: QueueId) -> bool {
+        let store = self.stores.get(queue);
+        store.options(queue).is_ok_and(|it| it.spread > 1)
+            && !self.spreads.has(queue)
+            && (store.definition_of(queue).is_ok_and(|it| it.has_features())
+                || store.has_jobs(queue) == Ok(true)
+                || store.has_single_active(queue) == Ok(true))
     }
 
     fn restored(&self, declare: &Declare) -> Result<Definition, Refused> {

@@ -7,6 +7,10 @@
 //! deleted again. Takes and subscriptions that wait at the old parts are refused and must be sent
 //! again, since they do not wait at the new parts.
 //!
+//! A queue that was made on fewer shards gets its missing parts with the next request that declares
+//! or alters it. That request has not asked for them, so it succeeds without them if they would
+//! break a limit, the order of a key or the meaning of an id.
+//!
 //! Declaring a part that exists returns this part, since several clients can declare a queue at the
 //! same time.
 
@@ -153,7 +157,7 @@ impl Runner<'_> {
             let sentence = "a queue is not spread over fewer shards than it is";
             return Err(Rejection::new(Code::InvalidOption, sentence));
         }
-        if make.adds_parts() {
+        if make.adds_parts() && !make.catches_up {
             if options.dedup_ms > 0 && store.options(queue)?.dedup_ms > 0 {
                 return Err(HAS_DEDUPLICATION);
             }
@@ -194,6 +198,7 @@ impl Runner<'_> {
             // The queue is usable without its dead-letter queue. A part that needs one later asks
             // for it.
             if made.is_ok()
+                && make.parts.len() > 1
                 && let Ok(Some(mut dead_letters)) =
                     operation.with(|runner| Make::dead_letters(runner, queue))
             {
@@ -231,6 +236,8 @@ struct Make {
     known: usize,
     /// If the existing parts get the options too, the features that the first one keeps.
     alters: Option<Features>,
+    /// Whether the queue has had this value of `spread` before.
+    catches_up: bool,
     is_dead_letters: bool,
 }
 
@@ -245,7 +252,9 @@ impl Make {
         if !name.as_str().ends_with(ringway_workflows::SUFFIX) {
             parts.resize(spread_over(&options, runner.partitions()).max(known), QueueId(0));
         }
-        Self { name, options, home, parts, known, alters: None, is_dead_letters: false }
+        let before = runner.performer.stores.get(home.0).options(home.0);
+        let catches_up = !home.1 && before.is_ok_and(|it| it.spread == options.spread);
+        Self { name, options, home, parts, known, alters: None, catches_up, is_dead_letters: false }
     }
 
     /// Describes the dead-letter queue of a queue, which will be spread over as many shards.
@@ -261,7 +270,7 @@ impl Make {
         let count = runner.performer.spreads.parts(queue).len();
         let mut make = Self::new(runner, (name, options), home);
         make.parts.resize(count.max(make.known), QueueId(0));
-        make.is_dead_letters = true;
+        (make.is_dead_letters, make.catches_up) = (true, false);
         Ok(Some(make))
     }
 
@@ -272,6 +281,16 @@ impl Make {
     async fn run(&mut self, operation: &Operation) -> Result<(), Refusal> {
         let home = self.home.0;
         operation.with(|runner| runner.call().makes = home);
+        if self.catches_up
+            && self.adds_parts()
+            && (operation.with(|runner| runner.performer.stays_whole(home))
+                || self.check_keys(operation).await.is_err())
+        {
+            self.parts.truncate(self.known);
+            if self.alters.is_none() {
+                return Ok(());
+            }
+        }
         let mut new = Vec::new();
         if let Err(refusal) = self.declare(operation, &mut new).await {
             self.undo(operation, new).await;
@@ -348,7 +367,7 @@ impl Make {
     /// Refuses a change that sends keys to other parts while they keep their order, and messages
     /// with keys are waiting or in flight. Likewise if it sends remembered ids to other parts.
     async fn check_keys(&self, operation: &Operation) -> Result<(), Refusal> {
-        let moves_ids = self.adds_parts() && self.alters.is_some();
+        let moves_ids = self.adds_parts();
         let moves_keys = operation.with(|runner| {
             let before = runner.performer.spreads.get(self.home.0).map(|spread| spread.order);
             let moves_keys = self.options.spread_order == SpreadOrder::PerKey
