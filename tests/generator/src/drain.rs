@@ -321,6 +321,10 @@ impl Drain<'_> {
             let refused = self.finish_each((queue, lease), &records, is_last)?;
             finished += (records.len() - refused.len()) as u64;
             is_refused = refused.iter().any(|it| PASSING.contains(&it.1));
+            if refused.iter().any(|it| !PASSING.contains(&it.1)) {
+                // The dead letters of a queue can lead back to it, and would then never end.
+                self.control(queue, &json!({ "alter": { "dead_letters": "" } }))?;
+            }
             let outcome = |code| if PASSING.contains(&code) { Outcome::NotBegun } else { GIVEN_UP };
             let ends = refused.into_iter().map(|(index, code)| (index, Some(outcome(code))));
             self.end_each((queue, lease), ends)?;
