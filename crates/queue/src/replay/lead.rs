@@ -5,6 +5,8 @@
 //! determines which are busy: first the keys of leased and delayed messages, then the keys of
 //! returned messages. Of the returned messages, the first one of each key is delivered next.
 
+use std::collections::BTreeMap;
+
 use ringway_protocol::{Level, QueueId};
 
 use crate::clock::Now;
@@ -13,6 +15,7 @@ use crate::log::changes::reservations::{RESERVED, first_unused};
 use crate::log::logs::{count_of, priority_of};
 use crate::log::piece::Piece;
 use crate::log::ready::merged;
+use crate::log::segment::NO_KEY;
 use crate::log::segments::Segments;
 use crate::state::keys::KeyStates;
 use crate::state::leases::{GRACE_NS, Leases, Taker};
@@ -173,13 +176,15 @@ impl Queue {
         let (mut batched, leased): (Vec<_>, Vec<_>) =
             leased.map(|it| (it, true)).partition(is_batched);
         batched.sort_unstable_by_key(sequence);
+        let (leased, out_of_turn) = split_out_of_turn(segments, leased, returned().map(|it| it.0));
         let waiting = merged(delayed().filter(is_batched), returned().filter(is_batched), sequence);
         let passed = leased
             .into_iter()
             .chain(delayed().filter(|it| !is_batched(it)))
             .chain(merged(batched.into_iter(), waiting, sequence))
             .chain(returned().filter(|it| !is_batched(it) && it.0.deliveries > 0))
-            .chain(returned().filter(|it| !is_batched(it) && it.0.deliveries == 0));
+            .chain(returned().filter(|it| !is_batched(it) && it.0.deliveries == 0))
+            .chain(out_of_turn);
         for (piece, is_in_flight) in passed {
             need_all(&mut holder.keys, segments, &piece);
             let cursor = logs.of_mut(piece.sequence).cursors.at_mut(group);
@@ -191,6 +196,45 @@ impl Queue {
         }
         self.count_keys(segments, group);
     }
+}
+
+/// Messages, and whether they are in flight.
+type Passed = Vec<(Piece, bool)>;
+
+/// Separates the leased messages for which an earlier one of their key and priority has returned.
+/// A move with a filter leases such messages, and they must not get their keys.
+fn split_out_of_turn(
+    segments: &Segments,
+    leased: Passed,
+    returned: impl Iterator<Item = Piece>,
+) -> (Passed, Passed) {
+    if leased.is_empty() {
+        return Default::default();
+    }
+    let lines = |piece: Piece| {
+        let segment = &segments[piece.segment];
+        let keys = segment.keys(segment.index(piece.sequence), piece.count);
+        let keyed = keys.iter().zip(piece.sequence..).filter(|it| *it.0 != NO_KEY);
+        keyed.map(|(key, sequence)| ((*key, priority_of(sequence)), sequence))
+    };
+    let of_leased = leased.iter().flat_map(|it| lines(it.0));
+    let mut firsts = BTreeMap::from_iter(of_leased.map(|(line, _)| (line, u64::MAX)));
+    for (line, sequence) in returned.flat_map(lines) {
+        firsts.entry(line).and_modify(|first| *first = sequence.min(*first));
+    }
+    let is_late = |piece| lines(piece).any(|(line, sequence)| firsts[&line] < sequence);
+    let (mut in_turn, mut out_of_turn) = (Vec::new(), Vec::new());
+    for (mut piece, _) in leased {
+        if !is_late(piece) {
+            in_turn.push((piece, true));
+            continue;
+        }
+        for sequence in piece.sequence..piece.end() {
+            let one = segments.split(&mut piece, sequence + 1);
+            if is_late(one) { &mut out_of_turn } else { &mut in_turn }.push((one, true));
+        }
+    }
+    (in_turn, out_of_turn)
 }
 
 /// Notes that a group needs consecutive messages.

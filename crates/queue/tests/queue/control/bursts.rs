@@ -167,3 +167,28 @@ fn a_move_keeps_the_order_of_a_session() {
     store.lease_portion(shop.queue, &mut portion, shop.stage.now, &mut taken).unwrap();
     assert_eq!((taken.count, portion.held_back), (0, 2));
 }
+
+#[test]
+fn a_message_that_a_move_has_leased_does_not_pass_an_earlier_one_after_a_restart() {
+    for (priority, from_checkpoint) in [(0, false), (0, true), (3, false), (3, true)] {
+        let mut shop = shop("");
+        let [key, priority] = [key("ann"), Attribute::Priority(priority)];
+        let colour = Attribute::Header { name: "colour", value: b"red" };
+        shop.put("-", &[Attribute::DelayMs(60_000)], 1).unwrap();
+        shop.put("a", &[key, priority], 1).unwrap();
+        shop.put("b", &[key, priority, colour], 1).unwrap();
+        let (store, mut taken) = (&mut shop.stage.store, Taken::new());
+        let spans = store.spans(shop.queue).unwrap();
+        let mut portion = Portion { spans, limit: 9, ..Portion::default() };
+        portion.filter.header = Some(("colour".into(), b"red".into()));
+        store.lease_portion(shop.queue, &mut portion, shop.stage.now, &mut taken).unwrap();
+        assert_eq!(taken.count, 1);
+        shop.restart(from_checkpoint);
+        shop.stage.store.release(shop.queue, taken.lease, shop.stage.now);
+        for expected in ["a", "b"] {
+            let (lease, payloads) = shop.take(9);
+            assert_eq!(payloads, expected);
+            shop.ack(lease, 0);
+        }
+    }
+}
