@@ -39,6 +39,7 @@ impl Turn<'_> {
 
     pub(crate) fn add_withdrawal(&mut self, withdrawal: Withdrawal) {
         self.instance.withdrawals.push(withdrawal);
+        self.instance.ended_withdrawals = 0;
         self.step_changed(self.outcome());
     }
 

@@ -138,6 +138,8 @@ pub struct Instance {
     pub steps: Box<[StepState]>,
     /// Attempts whose messages may still be in their queues. They are stored with the last step.
     pub withdrawals: Vec<Withdrawal>,
+    /// How many have ended since they were stored. A checkpoint still has these.
+    pub ended_withdrawals: u32,
     /// The inputs and results that are not in memory, and whether they cannot be read.
     pub shed: Vec<Shed>,
     pub is_damaged: bool,
@@ -212,6 +214,7 @@ impl Instance {
             origin: None,
             steps: vec![StepState::default(); definition.steps.len() + 1].into(),
             withdrawals: Vec::new(),
+            ended_withdrawals: 0,
             shed: Vec::new(),
             is_damaged: false,
             leaving: 0,
@@ -231,6 +234,7 @@ impl Instance {
             origin: None,
             steps: Box::default(),
             withdrawals: Vec::new(),
+            ended_withdrawals: 0,
             shed: Vec::new(),
             is_damaged: false,
             leaving: 0,

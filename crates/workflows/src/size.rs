@@ -95,7 +95,7 @@ impl Instance {
         let is_last = at + 1 == self.steps.len();
         if is_last {
             own.heap += self.withdrawals.capacity() * size_of::<Withdrawal>();
-            own.checkpoint += self.withdrawals.len() * 24;
+            own.checkpoint += (self.withdrawals.len() + self.ended_withdrawals as usize) * 24;
         }
         if is_last || *step != StepState::default() {
             own.checkpoint += PART_BYTES + id_bytes + 16;

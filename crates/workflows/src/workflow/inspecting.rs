@@ -168,8 +168,9 @@ impl Workflow {
                 instance.task(place).progress = Progress::Held;
             }
             // A withdrawal can be repeated, so only the end of the last one is stored.
+            instance.ended_withdrawals += (before - instance.withdrawals.len()) as u32;
             if before > 0 && instance.withdrawals.is_empty() {
-                instance.withdrawals = Vec::new();
+                (instance.withdrawals, instance.ended_withdrawals) = (Vec::new(), 0);
                 turn.step_changed(turn.outcome());
             }
         });

@@ -153,3 +153,20 @@ fn a_join_gets_long_results_and_its_state_fits_a_frame() {
         assert_eq!(state.steps[1].reason.as_deref(), Some("its result is too long to be shown"));
     }
 }
+
+#[test]
+fn a_withdrawal_counts_for_a_checkpoint_until_its_end_is_stored() {
+    let mut plane = Plane::new(FAN);
+    plane.start("1", "");
+    plane.work("q", "[0, 1, 2]");
+    let cancel = Ask::Cancel(Cancel { id: "1".into(), stop: false });
+    plane.record(|it, now, record| it.ask("test", &cancel, now, record)).expect("it runs");
+    let inquiries = plane.workflow.take_withdrawals("test.flow", plane.now);
+    let questions = Vec::from_iter(inquiries.into_iter().flat_map(|it| it.questions));
+    assert_eq!(questions.len(), 3);
+    for question in questions {
+        let gone = Some(crate::task::Trouble::Gone);
+        plane.record(|it, now, record| it.found(&question, gone, now, record));
+        assert_eq!(plane.workflow.checkpoint_bytes(), plane.follower.checkpoint_bytes());
+    }
+}
