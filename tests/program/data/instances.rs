@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ringway_client::{Batch, Client, NewMessage, Outcome, Paused, TakeOptions};
+use ringway_client::{Batch, Client, NewMessage, Outcome, Paused, TakeOptions, WorkflowList};
 
 use super::Data;
 use super::room::on_volume;
@@ -175,6 +175,41 @@ fn a_disk_that_fills_up_with_long_results_lets_their_instances_end() {
     start(&server.client(), &chain(&["a", "b", "c"]), 250);
     worker.come_late(&server, &["a", "b"]);
     worker.drain(&server, &["a", "b", "c"]);
+}
+
+/// An operator moves first steps away, and retries their instances. The moved ones cannot be
+/// recalled, and their results come when there is no room.
+fn end_instances_with_moved_steps(server: &Server, instances: u64) {
+    let (client, mut worker) = (server.client(), Worker::new(0));
+    start(&client, &chain(&["a", "b", "c"]), instances);
+    let sent = || client.open("a").and_then(|it| client.stat_queue(it)).map(|it| it.sum("ready"));
+    until("all are sent", || sent().is_ok_and(|it| it == instances));
+    let moved = client.declare("moved", None).expect("declared");
+    server.queue(&["move", "a", "moved", "--count", &(instances / 4).to_string()]).well();
+    let mut ids = Vec::new();
+    until("their instances are stuck", || {
+        let stuck = WorkflowList { stuck: true, limit: 1_000, ..Default::default() };
+        ids = client.workflow("flow").instances(&stuck).expect("listed").instances;
+        ids.len() as u64 == instances / 4
+    });
+    for instance in ids {
+        client.workflow("flow").retry(&instance.id, None).expect("it is stuck");
+    }
+    worker.come_late(server, &["a", "moved"]);
+    assert_eq!(client.stat_queue(moved).expect("found").sum("messages"), 0);
+    worker.drain(server, &["a", "b", "c"]);
+}
+
+#[test]
+fn results_of_moved_steps_stop_no_worker() {
+    end_instances_with_moved_steps(&Server::start(&FLAGS), 1_200);
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_stops_no_worker_of_moved_steps() {
+    let data = Data::new();
+    end_instances_with_moved_steps(&Server::start_as(on_volume(&data, "size=24m"), &FLAGS), 300);
 }
 
 /// Starts instances of many workflows with the same queues, and lets one late worker end them.

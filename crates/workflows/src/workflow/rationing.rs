@@ -260,6 +260,12 @@ impl Rationing {
         self.room.free_bytes.saturating_sub(kept)
     }
 
+    /// Returns the free bytes that a result has to leave: half of what its step had to. So results
+    /// that arrive all at once cannot take the room of later steps.
+    fn kept_from(&self, rank: Rank) -> u64 {
+        self.steps_bytes * u64::from(rank.distance) / 512
+    }
+
     /// Returns how many steps of a leader the queues may have.
     fn own_window(&self, id: &str, rank: Rank) -> u64 {
         let yields = rank.is_child && self.room.free_bytes <= self.room.kept_by_children();
@@ -276,8 +282,9 @@ impl Rationing {
     /// Returns true if the queues have too many steps of a rank. The results of last steps end
     /// their instances, so these may stay.
     fn has_excess(&self, rank: Rank) -> bool {
-        // Without any room, such a step would keep a worker from reaching that of the leader.
-        let is_tolerant = self.rivals == 0 && self.room.free_bytes > 0;
+        // A step whose result is refused would keep a worker from reaching that of the leader.
+        let needed = self.kept_from(rank) + PAYLOAD_BYTES_MAX as u64;
+        let is_tolerant = self.rivals == 0 && self.room.free_bytes > needed;
         let most = 2 * self.window(rank) + if is_tolerant { 2 } else { 0 };
         !rank.is_last() && self.out.get(&rank).is_some_and(|it| *it > most)
     }
@@ -399,11 +406,23 @@ impl Workflow {
             .is_none_or(|(place, _, step)| step.starts_workflow() || self.is_urgent(place.id))
     }
 
-    /// Returns the free bytes that a result has to leave: half of what its step had to. So results
-    /// that arrive all at once cannot take the room of later steps.
+    /// Returns the free bytes that a result has to leave.
     pub fn kept_from(&self, message: &Record<'_>) -> u64 {
         let standing = self.find_step_of(message).and_then(|(place, ..)| self.standing(place.id));
-        standing.map_or(0, |it| self.rationing.steps_bytes * u64::from(it.rank.distance) / 512)
+        standing.map_or(0, |it| self.rationing.kept_from(it.rank))
+    }
+
+    /// Returns true for a result that its instance does not need: the instance has ended, the step
+    /// has a result, or it is held back and will get a new message.
+    pub fn can_do_without(&self, result: &Record<'_>) -> bool {
+        let Some((place, ..)) = self.find_step_of(result) else { return false };
+        let open = self.instances.get(place.id).filter(|it| it.status.is_open());
+        open.is_none_or(|instance| {
+            let definition = self.versions[&instance.version].definition.as_ref();
+            let step = definition.and_then(|it| instance.steps.get(it.find(place.step)?));
+            let task = step.and_then(|it| it.tasks.get(place.task));
+            task.is_some_and(|it| matches!(it.progress, Progress::Held | Progress::Done))
+        })
     }
 
     /// Lets an instance use all room, because its parent is a leader.

@@ -355,7 +355,9 @@ impl Performer {
     }
 
     fn put_answer(&mut self, put: &Put<'_>, post: Post) -> Result<u64, Rejection> {
-        self.admit_answer(put, post)?;
+        if let Err(why) = self.admit_answer(put, post) {
+            return if self.is_spare_result(put) { Ok(0) } else { Err(why) };
+        }
         self.stores.of(put.queue).put_answer(put, self.now, &mut self.stored)?;
         self.note_put(put);
         Ok(self.stored.first_sequence())
