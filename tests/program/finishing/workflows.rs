@@ -88,6 +88,8 @@ fn a_later_start_with_the_id_of_an_instance_is_a_duplicate_or_a_dead_letter() {
     let server = Server::start(&["--shards", "2"]);
     let client = server.client();
     defined(&client, "order", "[a]\nqueue = 'a'\n");
+    let letters = client.declare("order.flow.dead", None).expect("declared");
+    client.pause(letters, Paused::Puts).expect("this does not lose the letter");
     server.queue(&["put", "order.flow", "x", "x", "y", "--key", "ann", "--delay", "50ms"]).well();
     until("one is refused", || figure(&client, "order.flow", "dead_lettered") == 1);
     assert_eq!(figure(&client, "order.flow", "duplicates"), 1);
@@ -110,6 +112,34 @@ fn a_workflow_waits_for_a_queue_that_was_deleted() {
     assert!(client.open("a").is_err());
     client.declare("a", None).expect("declared");
     assert_eq!(text(&take(&client, "a"), None), "x");
+}
+
+#[test]
+fn a_queue_that_was_deleted_stays_deleted_after_a_restart() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let flags = ["--shards", "2", "--data", folder.path().to_str().expect("a plain path")];
+    for round in 0..3 {
+        let server = Server::start(&flags);
+        let client = server.client();
+        for queue in STEPS {
+            let order = defined(&client, queue, &format!("[a]\nqueue = '{queue}'\n"));
+            let id = &round.to_string();
+            order.start(id, b"x").expect("started");
+            if round > 0 {
+                until("it says why it waits", || stuck(&order, id).contains("was deleted"));
+                assert!(client.open(queue).is_err());
+                client.declare(queue, None).expect("declared");
+            }
+            assert_eq!(finish(&client, &take(&client, queue), Outcome::Done(b"")), Ok(1));
+            assert_eq!(order.wait(id, PATIENCE).expect("it ends").state, "done");
+            client.delete(client.open(queue).expect("found")).expect("deleted");
+        }
+        server.signal("TERM");
+        assert!(server.ended().0.success());
+        if round == 1 {
+            crate::data::write_checkpoints(folder.path());
+        }
+    }
 }
 
 #[test]

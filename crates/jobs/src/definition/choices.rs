@@ -9,6 +9,11 @@ use super::{Definition, Features, OPTIONS, Patch, QueueOption};
 const SUPERSEDED: &str = "ringway-superseded-";
 /// This label says that `deliveries_max` was chosen, although it has the built-in value.
 pub const CHOSEN_DELIVERIES: &str = "ringway-chosen-deliveries";
+/// In the queue of a workflow, this label has the queues that have got its steps, oldest first. If
+/// one of them is missing, it was deleted on purpose.
+const STEP_QUEUES: &str = "ringway-step-queues";
+/// Maximum bytes of that label. The queues of any one definition fit.
+const STEP_QUEUES_BYTES_MAX: usize = 32 << 10;
 
 fn label_of(option: &QueueOption) -> String {
     format!("{SUPERSEDED}{}", option.name)
@@ -16,7 +21,7 @@ fn label_of(option: &QueueOption) -> String {
 
 /// Returns true for the name of such a label.
 pub fn is_choice(label: &str) -> bool {
-    label.starts_with(SUPERSEDED) || label == CHOSEN_DELIVERIES
+    label.starts_with(SUPERSEDED) || label == CHOSEN_DELIVERIES || label == STEP_QUEUES
 }
 
 /// Returns the most attempts that any job of a queue has.
@@ -76,6 +81,21 @@ impl Definition {
 }
 
 impl Features {
+    /// Returns true if the workflow of this queue has sent a step to the queue with this name.
+    pub fn has_sent_to(&self, queue: &str) -> bool {
+        self.labels.get(STEP_QUEUES).is_some_and(|all| all.split(' ').any(|it| it == queue))
+    }
+
+    /// Returns them after the first step for a queue.
+    pub fn after_step_to(mut self, queue: &str) -> Self {
+        let all = self.labels.entry(STEP_QUEUES.into()).or_default();
+        *all = format!("{all} {queue}").trim_start().into();
+        while all.len() > STEP_QUEUES_BYTES_MAX {
+            all.drain(..all.find(' ').map_or(all.len(), |at| at + 1));
+        }
+        self
+    }
+
     /// Returns them without the labels of this module, which switch no feature on.
     pub fn without_choices(mut self) -> Self {
         self.labels.retain(|name, _| !is_choice(name));

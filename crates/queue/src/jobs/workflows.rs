@@ -18,6 +18,7 @@ use super::steps::StepQuestion;
 use crate::clock::Now;
 use crate::log::cache::{COLD, Key, Load, StoredRun, Want};
 use crate::log::changes::Change;
+use crate::log::journal::CONTENTS_FORMAT;
 use crate::log::records::{INSTANCES, run_of};
 use crate::log::timers::{Timer, arm_earlier};
 use crate::origin::Origin;
@@ -412,11 +413,16 @@ impl Store {
             return Default::default();
         };
         let (flow, is_resumed) = (self.catalog.at(slot).name.as_str(), entry.is_resumed);
-        let due = entry.act(queue, &mut self.segments, |workflow, changed| {
+        let mut due = entry.act(queue, &mut self.segments, |workflow, changed| {
             workflow.recall(clocks(now), changed);
             let sends = is_resumed.then(|| workflow.take_due(flow, clocks(now), changed));
             (workflow.take_withdrawals(flow, clocks(now)), sends.unwrap_or_default())
         });
+        if let Some(features) = self.catalog.at(slot).features() {
+            for Send { ticket, .. } in &mut due.1 {
+                ticket.is_later = features.has_sent_to(&ticket.queue);
+            }
+        }
         self.watch_workflow(slot, now);
         due
     }
@@ -430,10 +436,22 @@ impl Store {
         outcome: Result<Option<Stored>, &str>,
         now: Now,
     ) {
+        if outcome.is_ok() && !ticket.is_answer && !ticket.is_later {
+            self.note_step_queue(queue, &ticket.queue, now);
+        }
         self.with_workflow(queue, now, |workflow, changed| match outcome {
             Ok(stored) => workflow.sent(ticket, stored, clocks(now), changed),
             Err(why) => workflow.refused(ticket, why, clocks(now)),
         });
+    }
+
+    /// Stores that a queue has got a step of a workflow, unless a host would not know later steps.
+    fn note_step_queue(&mut self, flow: QueueId, name: &str, now: Now) {
+        let Ok(queue) = self.catalog.get(flow) else { return };
+        let old = queue.features().cloned().unwrap_or_default();
+        if !old.has_sent_to(name) && self.segments.changes.journal.allows(CONTENTS_FORMAT) {
+            self.on_defined(flow, &old, old.clone().after_step_to(name), now);
+        }
     }
 
     /// Tells a workflow that the queue of a step cannot take its message, however long it waits.

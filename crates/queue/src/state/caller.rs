@@ -6,7 +6,7 @@ use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringway_protocol::name::{DEAD_LETTER_SUFFIX, REPLIES_PREFIX};
 use ringway_protocol::record::{CORRELATION, FINAL, PART, PARTS, REPLY_TO, RESTRICTED, RUN};
 use ringway_protocol::{Attribute, Code, QueueId, QueueName, Record, Records, Rejection, record};
-use ringway_workflows::SUFFIX;
+use ringway_workflows::{SUFFIX, Ticket};
 
 use super::told::Told;
 use crate::log::dead_letter::{QUEUE_HEADER, shortened};
@@ -172,12 +172,25 @@ pub enum Post {
     /// An answer that is no larger than the call which leaves the server for it. It needs no room
     /// of its own, so it is accepted also while other answers wait.
     Replacement,
+    /// Like `Step`, for a queue that has got an earlier one. So it is not created again.
+    LaterStep,
 }
 
 impl Post {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [Self; 5] =
-        [Self::Step, Self::Answer, Self::Report, Self::Replayed, Self::Replacement];
+    pub const ALL: [Self; 6] = [
+        Self::Step,
+        Self::Answer,
+        Self::Report,
+        Self::Replayed,
+        Self::Replacement,
+        Self::LaterStep,
+    ];
+
+    /// Returns the kind of a step.
+    pub fn of_step(ticket: &Ticket) -> Self {
+        if ticket.is_later { Self::LaterStep } else { Self::Step }
+    }
 }
 
 impl Posting {

@@ -43,6 +43,8 @@ pub struct Ticket {
     pub queue: Rc<str>,
     /// Whether the message goes to the caller of the instance.
     pub is_answer: bool,
+    /// Whether its queue has got an earlier message of the workflow. The caller sets this.
+    pub is_later: bool,
     id: Rc<str>,
     place: (usize, usize),
     attempt: u32,
@@ -253,7 +255,8 @@ impl Turn<'_> {
         }
         self.instance.task(place).progress = Progress::Leaving;
         self.instance.leaving += 1;
-        let ticket = Ticket { queue: queue.into(), is_answer, id: id.clone(), place, attempt };
+        let (queue, id) = (queue.into(), id.clone());
+        let ticket = Ticket { queue, is_answer, is_later: false, id, place, attempt };
         Ok(Some(Send { ticket, record, long }))
     }
 
@@ -276,7 +279,8 @@ impl Send {
     /// An answer that belongs to no instance, and is tried once.
     pub(super) fn without_task(Outgoing { queue, record, long, is_answer }: Outgoing) -> Self {
         let (queue, id) = (queue.into(), "".into());
-        Self { ticket: Ticket { queue, is_answer, id, place: (0, 0), attempt: 0 }, record, long }
+        let ticket = Ticket { queue, is_answer, is_later: false, id, place: (0, 0), attempt: 0 };
+        Self { ticket, record, long }
     }
 }
 

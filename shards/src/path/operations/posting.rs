@@ -147,6 +147,7 @@ async fn put_long_step(
 ) -> Result<Stored, (Code, String)> {
     let long = long.as_mut().expect("only such steps have an operation of their own");
     let shard = operation.with(|runner| runner.performer.shard_named(&ticket.queue));
+    let post = Post::of_step(ticket);
     let (step, _) = record::first(record).expect("a workflow writes whole records");
     let new = || Posting { queue: ticket.queue.to_string(), records: Vec::new(), count: 0 };
     let hear = |_: &mut Runner<'_>, reply: ShardReply<'_>| stored_by(&reply);
@@ -158,7 +159,7 @@ async fn put_long_step(
         }
         let body = move |out: &mut Vec<u8>| {
             out.u64s(place);
-            posting.encode(Post::Step, out);
+            posting.encode(post, out);
         };
         operation.ask(shard, STEP_CHUNKS, body, hear).await.map(|it| BlobId(it.sequence))
     };
@@ -181,7 +182,7 @@ async fn put_long_step(
     let mut posting = Posting { count: 1, ..new() };
     let attributes = step.attributes().chain([Attribute::Blob { id: *blob, length }]);
     record::write(&mut posting.records, &Vec::from_iter(attributes), b"");
-    operation.ask(shard, BY_NAME, |out| posting.encode(Post::Step, out), hear).await
+    operation.ask(shard, BY_NAME, |out| posting.encode(post, out), hear).await
 }
 
 /// Passes the reply to a posting or to questions on to their sender.

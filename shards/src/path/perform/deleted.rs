@@ -1,11 +1,13 @@
 //! Remembers the queues that users have deleted, so that the step of a workflow does not create one
-//! again without its options.
+//! again without its options. This is not stored, but a workflow stores to which queues it has sent
+//! steps, and so it also knows after a restart that a missing one was deleted.
 
 use std::collections::BTreeMap;
 
 use ringway_protocol::{Code, Rejection};
 
 use crate::limits::DELETED_NAMES_MAX;
+use crate::queue::Post;
 
 const DELETED: Rejection =
     Rejection::new(Code::NoSuchQueue, "its queue was deleted: declare that again");
@@ -39,8 +41,11 @@ impl Deleted {
         self.names.remove(name);
     }
 
-    /// Refuses to create the queue of a step if that was deleted.
-    pub fn check_step(&mut self, name: &str) -> Result<(), Rejection> {
+    /// Refuses to create the missing queue of a step if that was deleted.
+    pub fn check_step(&mut self, name: &str, post: Post) -> Result<(), Rejection> {
+        if post == Post::LaterStep && !self.names.contains_key(name) {
+            self.note(name.into());
+        }
         let Some(entry) = self.names.get_mut(name) else { return Ok(()) };
         entry.is_awaited = true;
         Err(DELETED)

@@ -318,8 +318,8 @@ impl Performer {
     fn open_for(&mut self, name: &str, post: Post) -> Result<QueueId, Rejection> {
         Ok(match (self.stores.open(name), post) {
             // Also while room is short, since only its steps let an instance end.
-            (Err(_), Post::Step) => {
-                self.deleted.check_step(name)?;
+            (Err(_), Post::Step | Post::LaterStep) => {
+                self.deleted.check_step(name, post)?;
                 self.declare_part(self.stores.partitions().named(name), name, None, 0)?.0
             }
             (Err(_), Post::Report) => self.declare(name, Some(report_options()))?.0,
@@ -337,7 +337,7 @@ impl Performer {
                 records.iter().try_for_each(|offer| store.offer_step(queue, &offer, self.now))?;
                 0
             }
-            Post::Step => {
+            Post::Step | Post::LaterStep => {
                 match self.stores.of(queue).find_resent(queue, records.as_bytes(), self.now) {
                     Some(sequence) => sequence,
                     None => self.put_steps(&Put::new(queue, records))?,
@@ -415,7 +415,7 @@ impl Sender {
     /// Returns the kind of this sender's posting.
     pub fn post(&self) -> Post {
         match self {
-            Self::Workflow(_, ticket) if !ticket.is_answer => Post::Step,
+            Self::Workflow(_, ticket) if !ticket.is_answer => Post::of_step(ticket),
             Self::Workflow(..) | Self::DeadLetter(_) | Self::Ended => Post::Answer,
             Self::Lane(ending) => ending.post,
             Self::Replayed(_) => Post::Replayed,

@@ -198,6 +198,7 @@ impl Store {
     }
 
     /// Makes a dead letter of a message that the server itself has taken for the default group.
+    /// The message cannot wait, so no limit applies. Its letter takes the room that it leaves.
     pub(crate) fn reject_taken(
         &mut self,
         slot: u32,
@@ -205,9 +206,6 @@ impl Store {
         why: Rejection,
         now: Now,
     ) -> Result<(), Rejection> {
-        if self.segments.changes.lacks_last_room(slot) {
-            return Err(FULL);
-        }
         let (mut original, mut bytes) = (Vec::new(), Vec::new());
         record.write(&mut original);
         let letter = DeadLetter {
@@ -220,7 +218,9 @@ impl Store {
             now,
         };
         letter.write(&original, Some(&LastError::new(why.sentence, "")), &mut bytes);
-        self.put_dead_letters(slot, &bytes, 1, Leeway::Unlimited, now)?;
+        let put = Put::new(self.declare_dead_letters(slot)?, Records::parse(&bytes, 1)?);
+        self.put_beyond_limits(&put, now, &mut Stored::new())?;
+        self.on_dead_letters(slot, now);
         self.segments.changes.journal.use_room(bytes.len());
         self.segments.spender.spend(bytes.len() as u64);
         self.catalog.at_mut(slot).groups.at_mut(0).counters.dead_lettered += 1;
@@ -262,11 +262,7 @@ impl Store {
         leeway: Leeway,
         now: Now,
     ) -> Result<u64, Rejection> {
-        let queue = self.catalog.at(slot);
-        let id = match queue.dead_letters.filter(|id| self.catalog.get(*id).is_ok()) {
-            Some(id) => id,
-            None => self.declare_dead_letters(slot)?,
-        };
+        let id = self.declare_dead_letters(slot)?;
         let records = Records::parse(dead_letters, count).inspect_err(|_| {
             debug_assert!(false, "a dead letter is a valid record");
         })?;
@@ -287,8 +283,12 @@ impl Store {
         Ok(name.and_then(|name| self.catalog.options_for_new(&name, &queue.options)))
     }
 
+    /// Finds or creates the dead-letter queue of the queue in `slot`.
     fn declare_dead_letters(&mut self, slot: u32) -> Result<QueueId, Rejection> {
         let queue = self.catalog.at(slot);
+        if let Some(id) = queue.dead_letters.filter(|id| self.catalog.get(*id).is_ok()) {
+            return Ok(id);
+        }
         let (part, id, name) = (queue.logs.part_number(), queue.id, queue.name.dead_letter());
         let (options, name) = (self.dead_letter_options(id)?, name.as_ref());
         let name = name.map_or("", |name| name.as_str());
