@@ -60,13 +60,11 @@ type batchKind struct{ choosesPart, isKnownByID bool }
 
 // gather puts a message together with those of other callers.
 func (q *Queue) gather(ctx context.Context, m *Message) (Receipt, error) {
+	m = q.client.held.nameIn(ctx, m, q.name)
 	if err := m.check(); err != nil {
 		return Receipt{}, err
 	}
 	found, err := q.find(ctx, nil)
-	if err == nil && m.hasJobID {
-		err = q.checkHeld(ctx, m)
-	}
 	if err == nil {
 		err = ctx.Err()
 	}

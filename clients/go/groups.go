@@ -158,12 +158,9 @@ func (c *Client) Publish(ctx context.Context, name string, messages ...Message) 
 	}
 	var batch records
 	for i := range messages {
-		if err := batch.add(&messages[i], blob{}); err != nil {
+		if err := batch.add(c.held.nameIn(ctx, &messages[i], ""), blob{}); err != nil {
 			return Published{}, aboutMessage(err, i, messages)
 		}
-	}
-	if err := c.checkHeld(ctx, name, messages); err != nil {
-		return Published{}, err
 	}
 	fields := wire.Body{}.U32(uint32(len(name))).U32(uint32(batch.count)).Text(name)
 	publish := request{kind: wire.Publish, body: fields, tail: batch.bytes}

@@ -3,19 +3,17 @@ package ringway
 import (
 	"context"
 	"slices"
-	"strings"
+	"strconv"
 	"sync"
 
 	"ringway/internal/wire"
 )
 
-// heldJob is a job with an id of its own that the program works on. A put that repeats it is a
-// duplicate, and is lost when the job ends. The server refuses that only on the connection that
-// holds the job, and not in a publish or a transfer.
+// heldJob is a message that the program works on. A put that repeats it would be lost when the job
+// ends. The server refuses that on any connection, if the put names the held message in a header.
 type heldJob struct {
-	queue             *Queue
-	queueID, sequence uint64
-	id                string
+	queue    string
+	sequence uint64
 	// ledger and index name the message of a delivery. The job of a handler has no ledger.
 	ledger *ledger
 	index  int
@@ -24,7 +22,7 @@ type heldJob struct {
 // heldInContext is the key of the [heldJob] in the context of a handler.
 type heldInContext struct{}
 
-// heldJobs has the jobs in the deliveries that a client has handed out.
+// heldJobs has the messages with ids in the deliveries that a client has handed out.
 type heldJobs struct {
 	mu   sync.Mutex
 	byID map[string][]heldJob
@@ -32,28 +30,37 @@ type heldJobs struct {
 	added, kept int
 }
 
-// ownID returns the id of a job, unless the queue has chosen it.
-func (r *Record) ownID() string {
+// ids returns the ids by which a put can repeat a message. A missing one is empty, and so is an id
+// that the queue has chosen.
+func (r *Record) ids() (ids [2][]byte) {
 	if r.more == nil {
-		return ""
+		return ids
 	}
 	if id, _ := r.lookUp(headerID); len(id) > 0 && id[0] != '@' {
-		return string(id)
+		ids[0] = id
 	}
-	return ""
+	ids[1] = r.attribute(wire.TagDedupID)
+	return ids
 }
 
-// add notes the jobs of a delivery.
+func (r *Record) hasIDs() bool {
+	ids := r.ids()
+	return len(ids[0])+len(ids[1]) > 0
+}
+
+// add notes the messages of a delivery.
 func (h *heldJobs) add(d *Delivery) {
 	for index := range d.Messages {
 		m := &d.Messages[index]
-		if id := m.ownID(); id != "" {
-			h.addJob(heldJob{d.queue, d.queueID, m.Sequence, id, d.ledger, index})
+		for _, id := range m.ids() {
+			if len(id) > 0 {
+				h.addJob(string(id), heldJob{d.queue.name, m.Sequence, d.ledger, index})
+			}
 		}
 	}
 }
 
-func (h *heldJobs) addJob(job heldJob) {
+func (h *heldJobs) addJob(id string, job heldJob) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.added++; h.byID == nil || h.added > h.kept+settledJobsMax {
@@ -65,126 +72,32 @@ func (h *heldJobs) addJob(job heldJob) {
 		}
 		h.byID, h.added, h.kept = kept, 0, len(kept)
 	}
-	h.byID[job.id] = append(h.byID[job.id], job)
+	h.byID[id] = append(h.byID[id], job)
 }
 
-func (job heldJob) isOver() bool { return !job.ledger.mayHold(job.index) }
+func (job heldJob) isOver() bool { return job.ledger != nil && !job.ledger.mayHold(job.index) }
 
-// repeatedBy returns the jobs of the client and of a handler's context that have a message's id.
-func (h *heldJobs) repeatedBy(ctx context.Context, m *Message) []heldJob {
-	if !m.hasJobID {
-		return nil
+// nameIn returns a message with the headers that name the held messages which it may repeat: the
+// job of a handler's context, and those of the client with its ids. A publish has no queue.
+func (h *heldJobs) nameIn(ctx context.Context, m *Message, queue string) *Message {
+	if !m.hasJobID && m.traits&hasDedupID == 0 {
+		return m
 	}
-	record := m.asRecord()
-	if _, keepsEarlier := record.lookUp(headerKeepEarlier); keepsEarlier {
-		return nil
-	}
-	id := record.ID()
-	h.mu.Lock()
-	jobs := slices.DeleteFunc(slices.Clone(h.byID[id]), heldJob.isOver)
-	h.mu.Unlock()
-	if own, _ := ctx.Value(heldInContext{}).(*heldJob); own != nil && own.id == id {
+	var jobs []heldJob
+	if own, _ := ctx.Value(heldInContext{}).(*heldJob); own != nil {
 		jobs = append(jobs, *own)
 	}
-	return jobs
-}
-
-// checkHeld refuses a message with the id of a job that the program holds in this queue.
-func (q *Queue) checkHeld(ctx context.Context, m *Message) error {
-	for _, job := range q.client.held.repeatedBy(ctx, m) {
-		found, err := q.find(ctx, nil)
-		if err == nil && found.id == job.queueID {
-			err = q.client.refuseIfUnfinished(ctx, job)
-		}
-		if err != nil {
-			return err
+	ids := m.asRecord().ids()
+	h.mu.Lock()
+	jobs = append(append(jobs, h.byID[string(ids[0])]...), h.byID[string(ids[1])]...)
+	h.mu.Unlock()
+	for _, job := range jobs {
+		if (queue == "" || queue == job.queue) && !job.isOver() {
+			named := *m
+			named.attributes = slices.Clip(m.attributes)
+			named.header(headerHolds, strconv.FormatUint(job.sequence, 10)+" "+job.queue)
+			m = &named
 		}
 	}
-	return nil
-}
-
-// checkHeld refuses a publish with the id of a job that the program holds in a bound queue.
-func (c *Client) checkHeld(ctx context.Context, name string, messages []Message) error {
-	patterns := map[uint64][]string{}
-	matchesName := func(pattern string) bool { return matches(pattern, name) }
-	for i := range messages {
-		for _, job := range c.held.repeatedBy(ctx, &messages[i]) {
-			var err error
-			if _, isKnown := patterns[job.queueID]; !isKnown {
-				patterns[job.queueID], err = c.patternsOf(ctx, job)
-			}
-			if err == nil && slices.ContainsFunc(patterns[job.queueID], matchesName) {
-				err = c.refuseIfUnfinished(ctx, job)
-			}
-			if err != nil {
-				return aboutMessage(err, i, messages)
-			}
-		}
-	}
-	return nil
-}
-
-// patternsOf returns the bindings of a job's queue. A user who may not list them gets those that
-// the client has made.
-func (c *Client) patternsOf(ctx context.Context, job heldJob) (patterns []string, err error) {
-	for cursor, more := uint64(0), true; more && err == nil; more = cursor != 0 {
-		var body []byte
-		page := request{kind: wire.Bindings, body: wire.NewBody(cursor).U32(pageEntriesMax)}
-		if body, err = c.do(ctx, &page); err != nil {
-			break
-		}
-		r := wire.NewReader(body)
-		cursor = r.U64()
-		for range r.Count(r.U32(), 9) {
-			if queueID, pattern := r.U64(), r.Text(); queueID == job.queueID {
-				patterns = append(patterns, pattern)
-			}
-		}
-		err = r.Err()
-	}
-	if !refusedWith(err, ErrForbidden) {
-		return patterns, err
-	}
-	for it := range c.Queue(job.queue.name).savedRecipe().extras {
-		if it.kind == extraBinding {
-			patterns = append(patterns, it.name)
-		}
-	}
-	return patterns, nil
-}
-
-// refuseIfUnfinished asks the server, since the id is free if another group has finished the job.
-func (c *Client) refuseIfUnfinished(ctx context.Context, job heldJob) error {
-	var shown struct {
-		State    JobState
-		Sequence uint64
-	}
-	r := request{kind: wire.Control, body: wire.NewBody(job.queueID)}
-	r.partition = wire.PartitionOf(job.queueID)
-	switch err := c.doJSON(ctx, &r, "show", job.id, &shown); {
-	case refusedWith(err, ErrForbidden):
-	case refusedWith(err, ErrNoSuchJob, ErrNoSuchQueue, ErrUnsupported):
-		return nil
-	case err != nil || shown.State.Finished() || shown.Sequence != job.sequence:
-		return err
-	}
-	return refusal(ErrConflict, "this worker holds the job %q, so the put would be lost when the "+
-		"job ends: choose another id, postpone the job, or add KeepEarlier to drop the put", job.id)
-}
-
-// matches returns true if a binding with this pattern gets what is published under a name.
-func matches(pattern, name string) bool {
-	for ; pattern != ""; pattern = pattern[1:] {
-		switch word := strings.IndexAny(name+".", "./"); {
-		case pattern == ">":
-			return name != ""
-		case pattern[0] == '*' && word > 0:
-			name = name[word:]
-		case name != "" && pattern[0] == name[0]:
-			name = name[1:]
-		default:
-			return false
-		}
-	}
-	return name == ""
+	return m
 }

@@ -3,44 +3,54 @@ package ringway_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"ringway"
 )
 
-// repeatAll puts the job "own" again in each way, and returns the errors.
-func repeatAll(ctx context.Context, client *ringway.Client, name string, payload []byte) []error {
-	q, id := client.Queue(name), ringway.JobID("own")
+// repeatAll puts a job again in each way, and returns the errors. A publish counts a conflict as a
+// refusal.
+func repeatAll(
+	ctx context.Context, client *ringway.Client, name string, payload []byte, id ringway.PutOption,
+) []error {
+	q := client.Queue(name)
 	own := ringway.NewMessage(payload, id)
 	errs := []error{
 		errorOf(q.Put(ctx, payload, id)),
-		errorOf(q.Put(ctx, payload, ringway.Header("ringway-id", "own"))),
 		errorOf(q.PutBatch(ctx, []ringway.Message{{}, own})),
 		errorOf(q.PutFrom(ctx, bytes.NewReader(payload), int64(len(payload)), id)),
 	}
 	if len(payload) < 1000 {
-		errs = append(errs, errorOf(client.Publish(ctx, name+".eu/new.paid", own)))
+		err := errorOf(client.Publish(ctx, name+".eu/new.paid", own))
+		if errors.Is(err, ringway.ErrPublishRefused) {
+			err = ringway.ErrConflict
+		}
+		errs = append(errs, err)
 	}
 	return errs
 }
 
 func TestAHandlerCannotPutItsOwnJob(t *testing.T) {
-	for _, length := range []int{3, 100_000} {
-		t.Run(fmt.Sprint(length), func(t *testing.T) {
+	ids := []ringway.PutOption{
+		ringway.JobID("own"), ringway.Header("ringway-id", "own"), ringway.DedupID("own"),
+	}
+	for number := range 2 * len(ids) {
+		length, id := []int{3, 100_000}[number%2], ids[number/2]
+		t.Run(fmt.Sprint(number), func(t *testing.T) {
 			ctx := begin(t)
 			client, other := connect(t, shared.Address), connect(t, shared.Address)
 			q, next := must(client.Declare(ctx, newName()))(t), declare(ctx, t)
 			must(q.Bind(ctx, q.Name()+".*/>"))(t)
 			must(next.Bind(ctx, q.Name()+".*"))(t)
-			payload, id := make([]byte, length), ringway.JobID("own")
+			payload := make([]byte, length)
 			must(q.Put(ctx, payload, id))(t)
 			refused, allowed := make(chan []error, 1), make(chan []error, 1)
 			work(ctx, t, q, 1, func(own context.Context, _ *ringway.Job) error {
-				refused <- append(repeatAll(own, client, q.Name(), payload),
-					repeatAll(own, other, q.Name(), payload)...)
+				refused <- append(repeatAll(own, client, q.Name(), payload, id),
+					repeatAll(own, other, q.Name(), payload, id)...)
 				allowed <- []error{
 					errorOf(q.Put(own, payload, id, ringway.KeepEarlier())),
 					errorOf(q.Put(ctx, payload, id)), // another part of the program repeats it
@@ -75,7 +85,7 @@ func TestAClientCannotPutTheJobOfItsDelivery(t *testing.T) {
 				d = must(q.Take(ctx, 1))(t)
 			}
 			transfer := errorOf(d.Transfer(ctx, []int{0}, q, ringway.NewMessage(nil, id)))
-			for _, err := range append(repeatAll(ctx, client, q.Name(), nil), transfer) {
+			for _, err := range append(repeatAll(ctx, client, q.Name(), nil, id), transfer) {
 				is(t, err, ringway.ErrConflict)
 			}
 			producer := connect(t, shared.Address).Queue(q.Name())
@@ -95,22 +105,6 @@ func TestTheIDOfAHeldJobIsFreeWhenTheJobHasFinishedInItsOwnGroup(t *testing.T) {
 	is(t, errorOf(q.Put(ctx, nil, id)), ringway.ErrConflict)
 	takeAll(ctx, t, q, 1)
 	equal(t, must(q.Put(ctx, nil, id))(t).Duplicate, false)
-}
-
-func TestAUserWhoCannotListBindingsKnowsItsOwn(t *testing.T) {
-	ctx := begin(t)
-	folder := t.TempDir()
-	users := filepath.Join(folder, "users.toml")
-	token := ringway.WithToken(command(t, folder, "token", "create", "shop", "--users", users,
-		"--administer", "*", "--put", "*", "--take", "*"))
-	client := connect(t, serve(t, "--users", users).Address, token)
-	q := must(client.Declare(ctx, "jobs", ringway.QueueLease(time.Hour)))(t)
-	must(q.Bind(ctx, "jobs.>"))(t)
-	put(ctx, t, q, "", ringway.JobID("own"))
-	must(q.Take(ctx, 1))(t)
-	for _, err := range repeatAll(ctx, client, "jobs", nil) {
-		is(t, err, ringway.ErrConflict)
-	}
 }
 
 func TestAClientForgetsTheJobsThatItHasSettled(t *testing.T) {

@@ -22,6 +22,7 @@ const (
 	headerParts       = "ringway-parts"
 	headerPart        = "ringway-part"
 	headerKeepEarlier = "ringway-keep-earlier"
+	headerHolds       = "ringway-holds"
 	headerTrailer     = "sqs:trailer"
 )
 

@@ -225,8 +225,8 @@ func (r *run) handle(ctx context.Context) {
 		defer stop()
 		defer time.AfterFunc(r.timeout+timeoutGrace, r.abandon).Stop()
 	}
-	if id := r.job.ownID(); id != "" {
-		held := &heldJob{queue: r.pool.queue, queueID: r.id.queue, sequence: r.id.sequence, id: id}
+	if r.job.hasIDs() {
+		held := &heldJob{queue: r.pool.queue.name, sequence: r.id.sequence}
 		ctx = context.WithValue(ctx, heldInContext{}, held)
 	}
 	failure := errGoexit

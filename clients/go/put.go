@@ -103,13 +103,10 @@ func (q *Queue) PutFrom(
 		}
 		return q.gather(ctx, &m)
 	}
-	if err := q.checkHeld(ctx, &m); err != nil {
-		return Receipt{}, err
-	}
 	var batch records
 	long, err := q.upload(ctx, payload, length)
 	if err == nil {
-		err = batch.add(&m, long)
+		err = batch.add(q.client.held.nameIn(ctx, &m, q.name), long)
 	}
 	if err != nil {
 		return Receipt{}, err
@@ -124,12 +121,7 @@ func (q *Queue) PutFrom(
 // encode appends messages to a batch, and uploads their long payloads.
 func (q *Queue) encode(ctx context.Context, batch *records, messages []Message) (err error) {
 	for i := range messages {
-		m, long := &messages[i], blob{}
-		if m.hasJobID {
-			if err := q.checkHeld(ctx, m); err != nil {
-				return aboutMessage(err, i, messages)
-			}
-		}
+		m, long := q.client.held.nameIn(ctx, &messages[i], q.name), blob{}
 		if len(m.Payload) > payloadBytesMax && m.check() == nil {
 			for range uploadsMax {
 				long, err = q.upload(ctx, bytes.NewReader(m.Payload), int64(len(m.Payload)))

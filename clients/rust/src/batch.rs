@@ -31,6 +31,19 @@ impl Batch {
     /// Adds a message. [`Error::Invalid`] if it or the batch would be larger than its limit; the
     /// batch then stays as it was.
     pub fn push(&mut self, attributes: &[Attribute<'_>], payload: &[u8]) -> Result<(), Error> {
+        #[cfg(feature = "tokio")]
+        if let Some(outcome) = crate::work::held::push(self, attributes, payload) {
+            return outcome;
+        }
+        self.push_exactly(attributes, payload)
+    }
+
+    /// Adds a message with only these attributes.
+    pub(crate) fn push_exactly(
+        &mut self,
+        attributes: &[Attribute<'_>],
+        payload: &[u8],
+    ) -> Result<(), Error> {
         let too_large = |sentence| Err(Error::Invalid(Rejection::new(Code::TooLarge, sentence)));
         if payload.len() > PAYLOAD_BYTES_MAX {
             return too_large("a message is longer than 64 KiB");

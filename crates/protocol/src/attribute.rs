@@ -170,8 +170,8 @@ impl Tags {
     pub(crate) const LONG: Tags = Tags(1 << 13);
     /// A limit of attempts that is not valid. Only puts refuse it.
     pub(crate) const INVALID_ATTEMPTS: Tags = Tags(1 << 14);
-    /// The header that keeps an earlier message with the same id.
-    pub const KEEP_EARLIER: Tags = Tags(1 << 15);
+    /// A header that concerns only the put, and is not stored.
+    pub const PUT_OPTION: Tags = Tags(1 << 15);
     /// Those that change how a message is queued: all but headers.
     pub const QUEUEING: Tags = Tags(!Tags::HEADER.0 & !Tags::LONG.0 & !1);
     /// Those by which the messages of one batch come to stand in different places.

@@ -48,6 +48,10 @@ pub const CHECKSUM: &str = "ringway-checksum";
 /// server removes it.
 pub const KEEP_EARLIER: &str = "ringway-keep-earlier";
 
+/// The header with which a worker names a message that it holds, as `SEQUENCE QUEUE`, so that its
+/// put is not dropped as a repeat of that message. The server removes it.
+pub const HOLDS: &str = "ringway-holds";
+
 /// The header of a failure handler's job in a queue with `drop-oldest`, which does not drop it.
 pub const HANDLER: &str = "ringway-handler";
 
@@ -132,7 +136,7 @@ pub(crate) fn usual_header(header: &[u8]) -> Option<Tags> {
     let (length, rest) = header.split_first()?;
     let name = rest.get(..usize::from(*length))?;
     let is_special =
-        [SESSION, ATTEMPTS, TIMEOUT, KEEP_EARLIER].iter().any(|it| it.as_bytes() == name);
+        [SESSION, ATTEMPTS, TIMEOUT, KEEP_EARLIER, HOLDS].iter().any(|it| it.as_bytes() == name);
     (is_label(name) && !is_special).then_some(Tags::HEADER)
 }
 

@@ -22,9 +22,9 @@ use crate::trailer;
 
 pub use crate::attribute::{Attribute, Tags, Traits};
 pub use crate::headers::{
-    AFTER, ATTEMPTS, CHECKSUM, CHOSEN, CORRELATION, FINAL, HANDLER, ID, KEEP_EARLIER, ON_FAILURE,
-    OWNER, PART, PARTS, REPEATS, REPLY_TO, RESTRICTED, RUN, SENDER, SESSION, TASK, TENANT, TIMEOUT,
-    check_label,
+    AFTER, ATTEMPTS, CHECKSUM, CHOSEN, CORRELATION, FINAL, HANDLER, HOLDS, ID, KEEP_EARLIER,
+    ON_FAILURE, OWNER, PART, PARTS, REPEATS, REPLY_TO, RESTRICTED, RUN, SENDER, SESSION, TASK,
+    TENANT, TIMEOUT, check_label,
 };
 
 /// Every record starts with this many bytes.
@@ -472,7 +472,7 @@ fn check_rare(word: u64, record: &[u8]) -> Result<Tags, Rejection> {
                 Tags::INVALID_ATTEMPTS
             }
             Attribute::Header { name: ID, .. } => Tags::ID,
-            Attribute::Header { name: KEEP_EARLIER, .. } => Tags::KEEP_EARLIER,
+            Attribute::Header { name: KEEP_EARLIER | HOLDS, .. } => Tags::PUT_OPTION,
             Attribute::Header { name: TENANT, .. } => Tags::TENANT,
             _ => Tags::NONE,
         };

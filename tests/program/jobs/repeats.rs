@@ -6,6 +6,7 @@ use ringway_client::{Batch, Options, QueueOptions};
 
 use super::*;
 
+const HOLDS: &str = "ringway-holds";
 const CONFLICT: Result<bool, Option<Code>> = Err(Some(Code::Conflict));
 
 /// Returns whether a message was a duplicate, or the code of its refusal.
@@ -54,16 +55,36 @@ fn a_known_id_with_other_content_is_refused_also_after_a_restart() {
 #[test]
 fn a_worker_cannot_lose_the_job_that_it_puts_again() {
     let server = serve();
-    let (worker, producer) = (server.client(), server.client());
-    worker.declare("jobs", None).expect("declared");
-    let job = || NewMessage::new("tea").id("7");
-    assert_eq!(outcome(&producer, "jobs", job().keep_earlier()), Ok(false));
-    let taken = take(&worker.queue("jobs"));
-    let headers = Vec::from_iter(taken.messages().flat_map(|it| it.record.headers()));
-    assert_eq!(headers, [("ringway-id", &b"7"[..])], "the option is not passed on");
-    assert_eq!(outcome(&worker, "jobs", job().delay(HOUR)), CONFLICT);
-    assert_eq!(outcome(&worker, "jobs", job().keep_earlier()), Ok(true));
-    assert_eq!(outcome(&producer, "jobs", job()), Ok(true));
+    let (worker, other) = (server.client(), server.client());
+    for (queue, delay_ms) in [("jobs", 0), ("jobs-later", 20), ("once", 0), ("once-later", 20)] {
+        let id = worker.declare(queue, None).expect("declared");
+        let job = || match queue.starts_with("jobs") {
+            true => NewMessage::new("tea").id("7"),
+            false => NewMessage::new("tea").deduplication_id("7"),
+        };
+        let first = job().delay(Duration::from_millis(delay_ms)).keep_earlier();
+        assert_eq!(outcome(&other, queue, first.header(HOLDS, "0 other")), Ok(false));
+        let taken = take(&worker.queue(queue));
+        let message = taken.message(0).expect("it has one");
+        let is_option = |(name, _)| [HOLDS, "ringway-keep-earlier"].contains(&name);
+        assert!(!message.record.headers().any(is_option), "options are not passed on");
+        assert_eq!(outcome(&worker, queue, job().delay(HOUR)), CONFLICT, "{queue}");
+        assert_eq!(outcome(&worker, queue, job().keep_earlier()), Ok(true));
+
+        let mut batch = Batch::default();
+        batch.add(&job()).expect("it fits");
+        let transferred = other.transfer(&taken, &[taken.all()], id, &batch);
+        assert_eq!(transferred.map(drop).map_err(|it| it.code()), Err(Some(Code::Conflict)));
+
+        let sequence = message.sequence;
+        let holding = |named: String| outcome(&other, queue, job().header(HOLDS, named));
+        assert_eq!(outcome(&other, queue, job()), Ok(true));
+        assert_eq!(holding(format!("{sequence} {queue}")), CONFLICT, "{queue}");
+        assert_eq!(holding(format!("{sequence} another")), Ok(true));
+        assert_eq!(holding(format!("{} {queue}", sequence + 1)), Ok(true));
+        assert_eq!(holding("nonsense".into()), Ok(true));
+        assert_eq!(messages(&worker, queue), 1);
+    }
 }
 
 #[test]

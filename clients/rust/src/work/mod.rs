@@ -1,5 +1,6 @@
 //! [`Work`]: runs a handler for each job of a queue, in this process.
 
+pub(crate) mod held;
 mod job;
 mod supervisor;
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
 
+use self::held::HELD;
 pub use self::job::{FailedJob, Failure, IntoResult, Running};
 use self::supervisor::Supervisor;
 use crate::blocking::now;
@@ -48,8 +50,10 @@ impl crate::tokio::Queue {
         F: Future<Output = Result<R, Failure>> + Send + 'static,
         R: IntoResult,
     {
+        let queue = self.named.name().to_owned();
         let handler = move |job| {
-            let answer = handler(job);
+            let held = held::name_of(&job, &queue);
+            let answer = HELD.scope(held.clone(), HELD.sync_scope(held, || handler(job)));
             Box::pin(async move { answer.await.map(R::into_result) }) as _
         };
         let hub = Arc::clone(&self.named.hub);
@@ -74,7 +78,10 @@ impl crate::Queue {
         concurrency: usize,
         handler: impl Fn(Running) -> Result<R, Failure> + Send + Sync + 'static,
     ) -> Work {
-        let handler = Arc::new(move |job| handler(job).map(R::into_result));
+        let queue = self.named.name().to_owned();
+        let handler = Arc::new(move |job| {
+            HELD.sync_scope(held::name_of(&job, &queue), || handler(job)).map(R::into_result)
+        });
         let in_thread = move |job| {
             let handler = Arc::clone(&handler);
             let thread = tokio::task::spawn_blocking(move || handler(job));
@@ -105,6 +112,8 @@ impl crate::Queue {
 ///
 /// A job continues through a restart or a failover of the server. Within one pool and its
 /// [time limit](Work::timeout), a job never overlaps itself or another job of its key or session.
+///
+/// A handler's put that repeats its own job, by its id or deduplication id, fails with `Conflict`.
 ///
 /// The pool runs until it is [drained](Work::drain). It fails if its client is closed, if
 /// outcomes could not be stored during the drain, or if the token, the certificates, the permission

@@ -112,6 +112,46 @@ fn outcomes_travel_in_batches_and_each_job_runs_once() {
 }
 
 #[test]
+fn a_handler_cannot_lose_its_job_by_putting_it_again() {
+    let (plane, client) = served();
+    let jobs = tracked(&client);
+    let own = |job: &[u8]| match job {
+        b"id" => NewMessage::new("id").id("7"),
+        _ => NewMessage::new("deduplication").deduplication_id("7"),
+    };
+    let codes = Arc::new(Mutex::new(Vec::new()));
+    jobs.put_job(&own(b"id")).unwrap();
+    jobs.put_job(&own(b"deduplication")).unwrap();
+    let (in_task, address) = (Arc::clone(&codes), address(&plane));
+    let pool = Pool::start(&address.clone(), (2, PATIENCE), move |job| {
+        let (codes, address) = (Arc::clone(&in_task), address.clone());
+        async move {
+            let jobs = tasks::Client::new(&address, &Options::default()).queue("jobs");
+            let code = refusal(jobs.put_job(&own(job.payload())).await);
+            jobs.put_job(&NewMessage::new("").id("8").delay(PATIENCE)).await?;
+            codes.lock().unwrap().push(code);
+            Ok(())
+        }
+    });
+    until("both have run", || codes.lock().unwrap().len() == 2);
+    pool.end();
+
+    jobs.put_job(&own(b"id")).unwrap();
+    let (in_thread, again) = (Arc::clone(&codes), client.queue("jobs"));
+    let work = jobs.work(1, move |job| {
+        let outcome = (!job.payload().is_empty()).then(|| again.put_job(&own(job.payload())));
+        in_thread.lock().unwrap().extend(outcome.map(refusal));
+        Ok(())
+    });
+    let drain = work.drain();
+    let pool = std::thread::spawn(|| work.run());
+    until("it has run", || codes.lock().unwrap().len() == 3);
+    drain.begin();
+    pool.join().unwrap().unwrap();
+    assert_eq!(*codes.lock().unwrap(), [Code::Conflict; 3]);
+}
+
+#[test]
 fn the_concurrency_holds_exactly_and_a_drain_returns_the_rest() {
     let (plane, client) = served();
     let (jobs, gate) = (tracked(&client), Gate::new());

@@ -20,6 +20,7 @@ use crate::log::content::Content;
 use crate::log::dead_letter::Reason;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::piece::Piece;
+use crate::operations::put::holdings::HELD;
 use crate::operations::put::repeats::keeps_earlier;
 use crate::state::control::label::Label;
 use crate::state::control::tracking::{Claims, Putting};
@@ -41,10 +42,6 @@ const OTHER_OWNER: Rejection = conflict("the id is in use for another user: choo
 const OTHER_CONTENT: Rejection = conflict(
     "an unfinished job with another payload, key or headers has this id: choose another id, do not \
      pass on the header ringway-id, or set keep-earlier to drop this job",
-);
-const HELD: Rejection = conflict(
-    "this worker holds the job with this id, so the put would be lost when the job ends: choose \
-     another id, postpone the job, or set keep-earlier to drop the put",
 );
 const OTHER_CALLER: Rejection = conflict(
     "an unfinished job has the id of this call, and answers only its own caller: wait for that job",
@@ -94,7 +91,7 @@ impl Store {
         let jobs = queue.known_jobs().expect("it knows these ids");
         let records = Vec::from_iter(put.records.iter());
         let (mut firsts, mut stale) = (BTreeMap::new(), Stale::default());
-        let held = self.held_by(queue, putter);
+        let held = self.holdings(put, putter);
         for (index, slot, sequence) in claims.known.iter().copied() {
             let new = &records[index];
             let Some(sequence) = sequence else {
@@ -130,24 +127,12 @@ impl Store {
                 return Err(Obstacle::Refused(ENDING));
             }
             check_same(&self.segments.traits_of(&one), new).map_err(Obstacle::Refused)?;
-            let is_held = held.range(..=sequence).next_back().is_some_and(|it| sequence < *it.1);
-            if is_held && !keeps_earlier(new) {
+            if held.contains(sequence) && !keeps_earlier(new) {
                 return Err(Obstacle::Refused(HELD));
             }
         }
         let is_stale = !stale.over.is_empty() || !stale.passed.is_empty();
         if is_stale { Err(Obstacle::Stale(stale)) } else { Ok(()) }
-    }
-
-    /// Returns the beginnings and ends of the sequences that a consumer holds.
-    fn held_by(&self, queue: &Queue, consumer: Option<Consumer>) -> BTreeMap<u64, u64> {
-        let consumer = consumer.filter(|it| self.leases.consumers.has_leases(*it));
-        let groups = queue.groups.iter().filter(|_| consumer.is_some());
-        let leases = groups.flat_map(|(_, group)| self.leases.of_group(group.leases));
-        let pieces = leases
-            .filter(|lease| Some(lease.consumer) == consumer)
-            .flat_map(|lease| lease.unsettled_pieces(&self.segments));
-        pieces.map(|piece| (piece.sequence, piece.end())).collect()
     }
 
     /// Refuses a start that has the id of an instance, and does not repeat the start of that.

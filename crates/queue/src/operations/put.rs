@@ -7,6 +7,7 @@ pub(crate) mod atomic;
 mod dropping;
 mod fifo;
 pub(crate) mod held;
+pub(crate) mod holdings;
 pub(crate) mod repeats;
 
 use std::ops::RangeInclusive;
@@ -50,11 +51,11 @@ pub(crate) const PAUSED: Rejection =
 
 /// The place of a batch among the held puts of its queue.
 #[derive(Clone, Copy, Debug)]
-enum Turn<'a> {
+enum Turn {
     /// It does not have to wait behind them.
     First,
-    /// It comes after them, from this origin if that is known.
-    Last(Option<&'a Origin>),
+    /// It comes after them, from this connection if that is known.
+    Last(Option<Consumer>),
 }
 
 /// Puts batches, and finds room for them in the queue.
@@ -76,7 +77,7 @@ impl Store {
         now: Now,
         stored: &mut Stored,
     ) -> Result<Admission, Rejection> {
-        match self.store(put, Turn::Last(Some(&origin)), now, stored) {
+        match self.store(put, Turn::Last(Some(Consumer::of(origin))), now, stored) {
             Ok(()) => Ok(Admission::Stored),
             Err(why) => self.hold_or_refuse(put, Some(origin), now, why),
         }
@@ -131,7 +132,8 @@ impl Store {
         now: Now,
         stored: &mut Stored,
     ) -> bool {
-        let is_stored = self.store(put, Turn::Last(Some(origin)), now, stored).is_ok();
+        let is_stored =
+            self.store(put, Turn::Last(Some(Consumer::of(*origin))), now, stored).is_ok();
         if is_stored {
             let slot = put.queue.slot() as u32;
             FastPath::PutSeries.note_in(|| self.catalog.at(slot).oldest_states(&self.segments));
@@ -153,7 +155,7 @@ impl Store {
     fn store(
         &mut self,
         put: &Put<'_>,
-        turn: Turn<'_>,
+        turn: Turn,
         now: Now,
         stored: &mut Stored,
     ) -> Result<(), Rejection> {
@@ -439,7 +441,7 @@ impl Store {
     fn put_carefully(
         &mut self,
         put: &Put<'_>,
-        turn: Turn<'_>,
+        turn: Turn,
         now: Now,
         stored: &mut Stored,
     ) -> Result<(), Rejection> {
@@ -469,7 +471,7 @@ impl Store {
     fn admit(
         &mut self,
         put: &Put<'_>,
-        turn: Turn<'_>,
+        turn: Turn,
         now: Now,
         scratch: &mut Scratch,
         stored: &mut Stored,
@@ -491,17 +493,19 @@ impl Store {
             return Ok(());
         }
         scratch.putter = None;
-        if let Turn::Last(origin) = turn {
+        if let Turn::Last(putter) = turn {
             if queue.held_puts.puts > 0 && !queue.has_all_jobs(put.records.as_bytes()) {
                 return Err(queue.refusal_behind_held_puts(put));
             }
-            scratch.putter = origin.copied().map(Consumer::of);
+            scratch.putter = putter;
         }
         let claim = self.claim_for_put(put)?;
         let queue = self.catalog.at_mut(put.queue.slot() as u32);
         queue.rest(&mut self.segments, &mut self.discarded);
         queue.decide(put.records, now, scratch);
         queue.check_duplicates(put.records, now, scratch)?;
+        self.check_not_held(put, scratch)?;
+        let queue = self.catalog.at_mut(put.queue.slot() as u32);
         queue.note_tags(put.records.tags());
         queue.review_tenants(&self.segments, put.records.count(), &mut self.discarded);
         let placed = self.on_placed(put, now, scratch);
@@ -519,8 +523,8 @@ impl Store {
         scratch: &mut Scratch,
     ) -> Result<(), Rejection> {
         let (mut put, rewritten) = (*put, &mut Vec::new());
-        if put.records.tags().meets(Tags::KEEP_EARLIER) {
-            *rewritten = repeats::without_option(put.records);
+        if put.records.tags().meets(Tags::PUT_OPTION) {
+            *rewritten = repeats::without_options(put.records);
             put.records = Records::parse(rewritten, put.records.count())?;
         }
         let put = &put;

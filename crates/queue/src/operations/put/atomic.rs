@@ -106,8 +106,11 @@ impl Store {
         }
         let mut scratch = self.scratch.take();
         scratch.ids.clear();
+        scratch.putter = None;
         queue.decide(put.records, now, &mut scratch);
         let checked = queue.check_duplicates(put.records, now, &scratch);
+        let checked = checked.and_then(|()| self.check_not_held(put, &scratch));
+        let queue = self.catalog.at_mut(put.queue.slot() as u32);
         if !scratch.ids.is_empty() {
             queue.memory().window.withdraw();
         }
@@ -138,8 +141,16 @@ impl Store {
         self.catalog.get(put.queue)?;
         self.check_unsettled(settle)?;
         // A result must not count as a duplicate of the job that is acknowledged here.
-        let putting = if put.queue == settle.queue { Putting::Moved } else { Putting::New };
-        self.put_as(putting, put, now, stored)?;
+        let mut worker = None;
+        if put.queue == settle.queue
+            && let Found::Live(lease) = self.leases.find(settle.queue.slot() as u32, settle.lease)
+        {
+            (self.controlled.putting, worker) = (Putting::Moved, Some(self.leases[lease].consumer));
+        }
+        let outcome = self.store(put, Turn::Last(worker), now, stored);
+        let outcome = outcome.or_else(|why| self.hold_or_refuse(put, None, now, why).map(drop));
+        self.controlled.putting = Putting::New;
+        outcome?;
         let settlement = self.ack(settle, now, verdicts)?;
         assert!(verdicts.is_empty(), "what was unsettled before the put still is");
         Ok(settlement)

@@ -3,7 +3,7 @@
 
 use ringway_jobs::definition::FIFO_SUFFIX;
 use ringway_jobs::queues::SENT;
-use ringway_protocol::record::{self, CHECKSUM, KEEP_EARLIER};
+use ringway_protocol::record::{self, CHECKSUM, HOLDS, KEEP_EARLIER};
 use ringway_protocol::request::Producer;
 use ringway_protocol::{Attribute, Code, Record, Records, Rejection, Tags};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -103,7 +103,6 @@ impl Queue {
         if scratch.together.is_some() || scratch.ids.is_empty() {
             return Ok(());
         }
-        let (is_fifo, seed) = (self.name.as_str().ends_with(FIFO_SUFFIX), self.seed);
         for (index, record) in records.iter().enumerate() {
             let Some(new) = scratch.ids.digest(index) else { continue };
             let earlier = match scratch.placements[index] {
@@ -111,15 +110,19 @@ impl Queue {
                 Placement::SameAs(first) => scratch.ids.digest(first),
                 _ => None,
             };
-            // Amazon's rule is that the id alone decides.
-            let is_allowed = || keeps_earlier(&record) || is_fifo && record.header(SENT).is_some();
-            if earlier.is_some_and(|it| it != new && !Digest::may_repeat(&record, it, seed))
-                && !is_allowed()
+            if earlier.is_some_and(|it| it != new && !Digest::may_repeat(&record, it, self.seed))
+                && !keeps_earlier(&record)
+                && !self.follows_amazon(&record)
             {
                 return Err(OTHER_MESSAGE);
             }
         }
         Ok(())
+    }
+
+    /// Returns true for a message of SQS, whose deduplication id alone makes it a repeat.
+    pub(super) fn follows_amazon(&self, record: &Record<'_>) -> bool {
+        self.name.as_str().ends_with(FIFO_SUFFIX) && record.header(SENT).is_some()
     }
 }
 
@@ -128,35 +131,35 @@ pub(crate) fn keeps_earlier(record: &Record<'_>) -> bool {
     record.header(KEEP_EARLIER).is_some()
 }
 
-/// Returns the records without that option. A consumer may pass on the headers that it gets.
+/// Returns the records without the options of their put. A consumer may pass on its headers.
 #[cold]
-pub(super) fn without_option(records: Records<'_>) -> Vec<u8> {
-    rewrite(records, KEEP_EARLIER, |_| None)
+pub(super) fn without_options(records: Records<'_>) -> Vec<u8> {
+    rewrite(records, &[KEEP_EARLIER, HOLDS], |_| None)
 }
 
 /// Returns the records with the checksums of their blobs, which are thus stored with them.
 #[cold]
 pub(super) fn with_checksums(records: Records<'_>, blobs: &Blobs) -> Vec<u8> {
-    rewrite(records, CHECKSUM, |record| {
+    rewrite(records, &[CHECKSUM], |record| {
         let has_id = record.own_id().is_some() || record.deduplication_id().is_some();
         let slot = blobs.find(record.blob().filter(|_| has_id)?.0).ok()?;
         blobs[slot].checksum.map(|it| format!("{it:08x}"))
     })
 }
 
-/// Replaces or removes a header of each record.
+/// Removes these headers from each record, and adds the first one if it has a value.
 fn rewrite(
     records: Records<'_>,
-    name: &str,
+    names: &[&str],
     value_of: impl Fn(&Record<'_>) -> Option<String>,
 ) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    let (mut bytes, name) = (Vec::new(), names[0]);
     for record in records.iter() {
         let value = value_of(&record);
         let header = value.as_ref().map(|it| Attribute::Header { name, value: it.as_bytes() });
         let others = record
             .attributes()
-            .filter(|it| !matches!(it, Attribute::Header { name: its, .. } if *its == name));
+            .filter(|it| !matches!(it, Attribute::Header { name, .. } if names.contains(name)));
         record::write(&mut bytes, &Vec::from_iter(others.chain(header)), record.payload);
     }
     bytes

@@ -133,6 +133,8 @@ pub struct Model {
     /// Number of generated payloads.
     numbers: u64,
     servings: u64,
+    /// The client of the current put, if the store knows it.
+    putter: Option<char>,
 }
 
 /// The outcome of a command, or the name of the error code that refuses it.
@@ -154,6 +156,7 @@ impl Model {
             timers_set: 0,
             numbers: 0,
             servings: 0,
+            putter: None,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Puts: deduplication, sequences, and puts that wait for room.
 
 use super::admit::Room;
-use super::queue::{Batch, Due, Message, Pending, Producer, Queue, SCHEDULED};
+use super::queue::{Batch, Due, Message, Pending, Producer, Queue, SCHEDULED, priority_of};
 use super::{Kind, Model, Result, WaitingRequest};
 use crate::support::options::Policy;
 use crate::support::outcome::{Outcome, PutRun, PutStatus};
@@ -34,7 +34,7 @@ impl Model {
     ) -> Result<Outcome> {
         let specs = words.specs(1, &mut self.numbers, crate::support::clock::Clock::START_MS);
         let number = self.queue_number(words.word(0))?;
-        let (producer, waits) = (words.producer(), !self.queue(number).held.is_empty());
+        let producer = words.producer();
         // The model cannot tell whether the byte limit refuses a put, nor how many expired messages
         // still need room.
         let queue = self.queue(number);
@@ -46,11 +46,9 @@ impl Model {
             self.queue_mut(number).counts.add("refused", specs.len() as u64);
             return Err("QueueFull");
         }
-        let outcome = if waits && !self.queue(number).pauses_puts {
-            self.put_behind_held(number, &specs, producer)
-        } else {
-            self.put(number, &specs, producer)
-        };
+        self.putter = Some(words.client());
+        let outcome = self.put_at_once(number, &specs, producer);
+        self.putter = None;
         let holds = self.queue(number).options.policy == Policy::Hold;
         match outcome {
             Err("QueueFull") if holds => {
@@ -176,9 +174,21 @@ impl Model {
             let earlier =
                 earlier.filter_map(|(at, it)| Some((signed_id(it)?, Plan::RepeatInBatch(at))));
             let (old, plan) = known.chain(earlier).find(|(old, _)| old.starts_with(&id))?;
-            Some(if old == new { Ok(plan) } else { Err("Conflict") })
+            let is_held = matches!(plan, Plan::Repeat(it) if self.is_held(number, it, spec));
+            Some(if old == new && !is_held { Ok(plan) } else { Err("Conflict") })
         };
         specs.iter().enumerate().map(|spec| plan(spec).unwrap_or(Ok(Plan::New))).collect()
+    }
+
+    /// Returns true if the client of a put holds the message that was put with this sequence.
+    fn is_held(&self, number: usize, sequence: u64, spec: &Spec) -> bool {
+        let leases = self.leases.iter().filter(|it| it.alive && it.queue == number);
+        let own = leases.filter(|it| Some(it.client) == self.putter);
+        let has_id = |it| self.queue(number).messages.get(it).map(|it| &it.spec.dedup);
+        own.flat_map(|it| &it.messages).filter(|it| !it.1).any(|(held, _)| {
+            *held == sequence
+                || priority_of(sequence) == SCHEDULED && has_id(held) == Some(&spec.dedup)
+        })
     }
 
     /// The sequences of a batch that its producer has put before.

@@ -18,7 +18,10 @@ impl Model {
         let Some(lease) = lease.filter(|_| verdicts.stale + verdicts.unknown == 0) else {
             return Err("Stale");
         };
-        let runs = self.put_at_once(target, &specs, words.producer()).inspect_err(|code| {
+        self.putter = (target == number).then_some(self.leases[lease].client);
+        let runs = self.put_at_once(target, &specs, words.producer());
+        self.putter = None;
+        let runs = runs.inspect_err(|code| {
             let full = ["QueueFull", "TooLarge"].contains(code);
             self.queue_mut(target).counts.add("refused", if full { specs.len() as u64 } else { 0 });
         })?;
