@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Compares two builds of the server: the CPU time for a message, and for a start.
 
+With ``--earlier-client``, it also compares the time for a message in a loop of Python's client.
+
 Both run at the same time on one CPU, since the speed of a shared host changes within seconds.
 """
 
@@ -9,6 +11,8 @@ from __future__ import annotations
 import argparse
 import shutil
 import statistics
+import subprocess
+import sys
 import tempfile
 import threading
 from collections.abc import Callable, Iterator
@@ -80,17 +84,58 @@ def start_costs(programs: list[str], name: str) -> Iterator[list[float]]:
             yield list(threads.map(start, programs, folders))
 
 
+# The messages that a loop of consume() fetches at once.
+LOOPS = {"loop": 1, "loop-prefetch": 20}
+LOOP = """
+import sys, time, ringway
+with ringway.connect(sys.argv[1]) as client:
+    queue, count, began = client.declare("jobs"), 4000, None
+    queue.put_many([b"job"] * count)
+    for message in queue.consume(prefetch=int(sys.argv[2]), idle=0):
+        began = began or time.perf_counter_ns()
+        if hasattr(ringway, "Unsettled"):
+            with message:
+                message.payload
+        else:  # The loop of 0.2.0 acknowledges by itself.
+            message.payload
+    assert queue.stat()["acks"] == count
+    print((time.perf_counter_ns() - began) / count)
+"""
+
+
+def loop_costs(programs: list[str], name: str, clients: list[Path]) -> Iterator[list[float]]:
+    """Yields the nanoseconds that each client takes for a stored message, one after the other."""
+
+    def loop(program: str, client: Path) -> float:
+        with tempfile.TemporaryDirectory() as data, serving(program, 1, f"--data={data}") as server:
+            command = [sys.executable, "-c", LOOP, server[0], str(LOOPS[name])]
+            return float(subprocess.check_output(command, env={"PYTHONPATH": str(client)}))
+
+    while True:
+        yield list(map(loop, programs, clients))
+
+
 def main() -> None:
     """Prints the medians of the rounds, and the median and the quartiles of their differences."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program")
     parser.add_argument("earlier")
-    parser.add_argument("--only", nargs="+", choices=[*LOADS, *STATES], default=[*LOADS, *STATES])
+    parser.add_argument("--earlier-client", type=Path, help="its folder clients/python/src")
+    parser.add_argument("--only", nargs="+", choices=[*LOADS, *STATES, *LOOPS])
     parser.add_argument("--rounds", type=int, default=7)
     options = parser.parse_args()
-    for name in options.only:
-        measure, unit = (load_costs, "ns") if name in LOADS else (start_costs, "ms")
-        rounds = list(islice(measure([options.program, options.earlier], name), options.rounds))
+    programs = [options.program, options.earlier]
+    clients = [Path(__file__).parent / "../clients/python/src", options.earlier_client]
+    if not options.earlier_client and LOOPS.keys() & (options.only or ()):
+        parser.error("a loop needs --earlier-client")
+    for name in options.only or [*LOADS, *STATES, *(LOOPS if options.earlier_client else ())]:
+        if name in LOOPS:
+            measured, unit = loop_costs(programs, name, clients), "ns"
+        elif name in LOADS:
+            measured, unit = load_costs(programs, name), "ns"
+        else:
+            measured, unit = start_costs(programs, name), "ms"
+        rounds = list(islice(measured, options.rounds))
         now, earlier = (statistics.median(costs) for costs in zip(*rounds, strict=True))
         low, median, high = statistics.quantiles(100 * (new / old - 1) for new, old in rounds)
         costs = f"{now:7.1f} {unit}, earlier {earlier:7.1f}"

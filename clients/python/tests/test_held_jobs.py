@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -11,10 +10,10 @@ from typing import Any
 
 import pytest
 from pools import PATIENCE, Pool
-from server import PROGRAM, Proxy, serving
+from server import Proxy
 
 import ringway
-from ringway import Client, Conflict, NewMessage, Queue
+from ringway import Client, Conflict, NewMessage, PublishIncomplete, Queue
 
 OWN = NewMessage("job", id="own")
 
@@ -48,11 +47,12 @@ def check(client: Client, name: str) -> None:
         lambda: jobs.put("job", id="own"),
         lambda: jobs.put("job", headers={"ringway-id": "own"}),
         lambda: jobs.put_many(["new", OWN]),
-        lambda: client.publish(f"{name}.eu/new.paid", OWN),
     ]
     for way in ways:
         with pytest.raises(Conflict, match="holds the job"):
             way()
+    with pytest.raises(PublishIncomplete):
+        client.publish(f"{name}.eu/new.paid", OWN)
     assert jobs.put("job", id="own", keep_earlier=True).duplicate
     client.open(f"{name}-next").put_many([OWN])
     assert client.publish(f"{name}.eu", OWN).stored == 1
@@ -135,18 +135,24 @@ def test_the_id_is_free_when_the_job_has_finished_in_its_own_group(
         break
 
 
-def test_a_user_who_cannot_list_bindings_knows_its_own(tmp_path: Path) -> None:
-    users = f"--users={tmp_path}/users.toml"
-    rights = ["--administer=*", "--put=*", "--take=*"]
-    token = subprocess.check_output([PROGRAM, "token", "create", "shop", users, *rights]).strip()
-    with serving(tmp_path, users) as address, ringway.connect(address, token=token) as client:
-        jobs = client.declare("jobs", lease=600)
-        jobs.bind("news")
-        jobs.put_many([OWN])
-        [message] = jobs.take()
-        with pytest.raises(Conflict):
-            client.publish("news", OWN)
+@pytest.mark.parametrize("delay", [0, 0.02])
+@pytest.mark.parametrize("spread", [0, 2])
+def test_a_deduplication_id(
+    client: Client, other: Client, name: str, delay: float, spread: int
+) -> None:
+    jobs, again = client.declare(name, lease=600, spread=spread), NewMessage("job", dedup_id="own")
+    jobs.group("audit")
+    jobs.put("job", dedup_id="own", delay=delay)
+    for message in jobs.open_group("audit").consume():
+        for queue in (jobs, other.open(name)):
+            with pytest.raises(Conflict, match="holds the job"):
+                queue.put_many([*(NewMessage("new", dedup_id=n) for n in "abcdef"), again])
+        with pytest.raises(Conflict, match="holds the job"):
+            message.transfer(jobs, again)
         message.ack()
+        break
+    assert jobs.put_many([again]).duplicate
+    assert jobs.stat()["puts"] == 1
 
 
 PROGRAM_THAT_REPEATS = """
@@ -156,11 +162,12 @@ from concurrent.futures import ThreadPoolExecutor
 def outcome(call, *values):
     try:
         return type(call(*values)).__name__
-    except ringway.Conflict:
-        return "Conflict"
+    except (ringway.Conflict, ringway.PublishIncomplete):
+        return "Refused"
 
 def handle(job):
-    own, name = ringway.NewMessage(job.payload, id=job.id), job.payload.decode()
+    own = ringway.NewMessage(job.payload, **{os.environ["ID"]: "own"})
+    name = job.payload.decode()
     with ringway.connect() as client, ringway.connect(os.environ["ELSEWHERE"]) as elsewhere:
         put = client.open(name).put_many
         with ThreadPoolExecutor() as threads:
@@ -170,15 +177,16 @@ def handle(job):
 """
 
 
+@pytest.mark.parametrize("id", ["id", "dedup_id"])
 def test_a_worker_process(
-    client: Client, one_port: str, address: str, name: str, tmp_path: Path
+    client: Client, one_port: str, address: str, name: str, tmp_path: Path, id: str
 ) -> None:
     pool = Pool(client, one_port, name, tmp_path)
     pool.queue.alter(track=600)
     pool.queue.bind(name)
-    pool.queue.put(name, id="own")
-    pool.start(PROGRAM_THAT_REPEATS, ELSEWHERE=address)
+    pool.queue.put_many([NewMessage(name, id="own", dedup_id="own" if id != "id" else None)])
+    pool.start(PROGRAM_THAT_REPEATS, ELSEWHERE=address, ID=id)
     try:
-        assert pool.queue.job("own").result(PATIENCE) == b"Conflict Conflict Conflict Placed"
+        assert pool.queue.job("own").result(PATIENCE) == b"Refused Refused Refused Placed"
     finally:
         pool.stop()

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 from operating import finished
-from server import until
+from server import Proxy, until
 
 import ringway
 
@@ -281,6 +281,34 @@ def test_loops_that_wait_get_what_another_has_fetched(
             assert await figures_async(queue) == (4, 0, 0)
 
     asyncio.run(main())
+
+
+def test_prefetch_does_not_wait_for_acknowledgements(proxy: Proxy, name: str) -> None:
+    with ringway.connect(proxy.address) as client:
+        queue, done = client.declare(name, lease=6000), []
+        queue.put_many(JOBS)
+        for message in queue.consume(prefetch=3, idle=0):
+            with message:
+                done.append(message.payload)
+                if len(done) == 3:
+                    until(lambda: proxy.dropped > 0)
+                    proxy.break_connections(drop_replies=False)
+                proxy.drop_replies = len(done) < 3
+        assert done == JOBS
+        assert figures(queue) == (3, 0, 0)
+
+
+def test_a_loop_raises_the_error_of_an_earlier_acknowledgement(address: str, name: str) -> None:
+    with ringway.connect(address) as client, ringway.connect(address) as operator:
+        queue = client.declare(name, lease=6000)
+        queue.put_many(JOBS)
+        loop = iter(queue.consume(prefetch=3, idle=0))
+        with next(loop):
+            operator.open(name).delete()
+        with pytest.raises(ringway.NoSuchQueue):
+            queue.stat()  # It follows the acknowledgement.
+        with pytest.raises(ringway.LeaseLost):
+            next(loop)
 
 
 def test_stop_from_a_signal_finishes_the_message_in_hand(address: str, name: str) -> None:

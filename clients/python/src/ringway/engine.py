@@ -22,6 +22,7 @@ from ringway.core.answers import Answers
 from ringway.core.codes import Kind
 from ringway.core.control import Limited
 from ringway.core.deadline import ANSWER_SECONDS, Deadline, Timeout
+from ringway.core.holdings import Holdings
 from ringway.core.lease import Lease
 from ringway.core.link import Abilities
 from ringway.core.replies import Delivery
@@ -97,9 +98,7 @@ class Engine:
         self.mailbox = Mailbox(self, loop)
         self.fetched: weakref.WeakSet[Lease] = weakref.WeakSet()
         """The leases of loops, which may have messages that the program has not received."""
-        self.held: weakref.WeakValueDictionary[tuple[int, str], Any] = weakref.WeakValueDictionary()
-        """The delivered messages that have ids of their own, by their queue and id. Any thread may
-        use this."""
+        self.holdings = Holdings()
 
     @property
     def loop(self) -> Loop:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from ringway.aio.carrier import Carrier
 from ringway.core.deadline import Deadline
-from ringway.core.replies import Binding, Published
+from ringway.core.replies import Published
 from ringway.core.requests import Request
 from ringway.errors import ConnectionLost, Draining, Fate, Forbidden, NoSuchQueue, RingwayError
 
@@ -42,11 +42,6 @@ class Bound:
         for key in [(name, pattern)] if pattern is not None else list(self._queues):
             if key[0] == name and (queue := self._queues.pop(key, None)):
                 queue.remember("binding", key[1], None)
-
-    def bindings(self) -> list[Binding]:
-        """The bindings that the client has made."""
-        made = self._queues.copy().items()
-        return [Binding(id, pattern) for (_, pattern), queue in made if (id := queue.known_id())]
 
     def drop(self, queue: Queue) -> None:
         """Forgets the bindings that were made through one object."""

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 from ringway.aio.bound import Bound
 from ringway.aio.carrier import Carrier
 from ringway.aio.flow import Flow
-from ringway.aio.holding import check_publish
 from ringway.aio.message import as_messages
 from ringway.aio.queue import Queue
 from ringway.aio.replying import Requester
@@ -194,8 +193,7 @@ class Client:
         """Puts a message, or a batch, to every queue that is bound to this name.
 
         :class:`ringway.PublishIncomplete` if a queue refuses it, unless ``allow_partial`` is set,
-        and if no queue stores it, unless ``allow_unheard`` is set. :class:`ringway.Conflict` if a
-        message has the id of a job that the program holds in one of these queues.
+        and if no queue stores it, unless ``allow_unheard`` is set.
         """
         allowed = switch(allow_partial, "allow_partial"), switch(allow_unheard, "allow_unheard")
         with self.carrier.long_put(), Reading(messages):
@@ -203,7 +201,7 @@ class Client:
             if not records:
                 raise InvalidArgument("messages is empty: there is nothing to publish")
             deadline = self.carrier.engine.deadline(timeout)
-            await check_publish(self, name, records, deadline)
+            records = self.carrier.engine.holdings.name_in(records, None)
             published = await self.bound.publish(requests.publish(name, records), deadline)
         return published.checked(name, *allowed)
 

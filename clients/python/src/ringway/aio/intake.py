@@ -72,6 +72,7 @@ class Intake:
         self._lease = lease
         self._idle = idle
         self._ahead: deque[Message] = deque()
+        self._ack_errors: deque[Exception] = deque()
         self._may_fetch_early = False
         self._early_pause = self._until_early = EARLY_PAUSE
 
@@ -85,6 +86,7 @@ class Intake:
         self._carrier.check()
         shift = shift or self.shift
         while not shift.is_over:
+            self._check_acks()
             with suppress(IndexError):  # other threads take from here, too
                 message = self._ahead.popleft()
                 if message.claim():
@@ -94,7 +96,22 @@ class Intake:
                 continue
             if not await self._fetch(shift):
                 break
+        self._check_acks()
         return None
+
+    def _check_acks(self) -> None:
+        if self._ack_errors:
+            with suppress(IndexError):  # another thread may raise it
+                raise self._ack_errors.popleft()
+
+    def ack_ahead(self, message: Message) -> bool:
+        """Acknowledges a message of a loop with prefetch without waiting, and says so. One whose
+        lease might end before the request arrives has to wait."""
+        is_safe = message.lease.is_fresh and not message.lost and not message.was_tried
+        if self._prefetch == 1 or not is_safe or self.shift.is_over or not self.hand_over(message):
+            return False
+        message.ack_later(self._ack_errors)
+        return True
 
     async def ack_and_fetch(self, message: Message) -> None:
         """May acknowledge a message, and fetch the next one in the same round trip. If the message

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -73,24 +74,30 @@ class Message:
     """A leased message. Settle it before the lease ends, or it is delivered again.
 
     ``async with message:`` calls :meth:`ack` at the end of its block, or :meth:`fail` with the
-    exception that leaves the block. It does neither if the block has settled the message.
+    exception that leaves the block. It does neither if the block has settled the message. In a
+    loop with ``prefetch``, the block may end before the server has answered the acknowledgement.
+    The loop then raises its error.
     """
 
     __slots__ = (
         "__weakref__",
         "_carrier",
         "_position",
+        "_queue",
         "_record",
         "deliveries",
+        "ids",
         "intake",
         "is_blocked",
         "lease",
-        "own_id",
         "sequence",
     )
 
-    def __init__(self, carrier: Carrier, lease: Lease, position: int, delivered: Delivered) -> None:
+    def __init__(
+        self, carrier: Carrier, queue: str, lease: Lease, position: int, delivered: Delivered
+    ) -> None:
         self._carrier = carrier
+        self._queue = queue
         self._position = position
         self._record = delivered.record
         self.lease = lease
@@ -102,11 +109,10 @@ class Message:
         """Whether a Raft group without a majority has refused its result."""
         self.intake: ref[Intake] | None = None
         """That of the ``for`` loop which has handed it out."""
-        self.own_id: str | None = None
-        """Its id, unless the queue has chosen that."""
-        if self._record.headers and (id := self._record.id) and not id.startswith("@"):
-            self.own_id = id
-            carrier.engine.held[lease.queue, id] = self
+        self.ids = self._record.ids() if self._record.headers or self._record.dedup_id else []
+        """The ids by which a put can repeat it."""
+        if self.ids:
+            carrier.engine.holdings.add(queue, self)
 
     def __repr__(self) -> str:
         return f"<Message {self.sequence}, delivery {self.deliveries}, {self.size} bytes>"
@@ -119,6 +125,8 @@ class Message:
             return
         if error is None and self.lease.may_be_acknowledged(self._position):
             if self.intake and (intake := self.intake()):
+                if intake.ack_ahead(self):
+                    return
                 await intake.ack_and_fetch(self)
             if not self.settled:
                 await self.ack()
@@ -299,7 +307,7 @@ class Message:
         lease.answered(positions, "move", Settled(1, 0, 0))
         one = Delivered(self.sequence, self.deliveries, self._record)
         delivery = Delivery(own["lease"], own["lease_ms"] / 1000, 0, [one])
-        return Message(self._carrier, Lease(lease.queue, delivery), 0, one)
+        return Message(self._carrier, self._queue, Lease(lease.queue, delivery), 0, one)
 
     async def transfer(self, to: Queue, *results: Text | NewMessage) -> Transferred:
         """Acknowledges it and puts its results, atomically if one shard holds both queues.
@@ -309,12 +317,12 @@ class Message:
         """
         # Also an attempt that fails early keeps ``with`` from acknowledging the message.
         self.lease.intend({self._position}, "result")
-        if not hasattr(to, "check_ids"):
+        if not hasattr(to, "put_records"):
             raise InvalidArgument(f"to is {to!r}: pass a queue, as client.open(name) returns it")
         records = [as_message(result).record() for result in results]
         if self.settled or self._position in self.lease.missed:
             raise self._late(ResultLate)
-        await to.check_ids(records, None, self.held())
+        records = self._carrier.engine.holdings.name_in(records, to.name)
         restarts: list[Timeout] = []
 
         async def found_again(timeout: Timeout) -> None:
@@ -365,10 +373,23 @@ class Message:
         self.renew_lease()
 
     def held(self) -> Held | None:
-        """Its job, if that has an id of its own and the program may still settle it."""
-        if self.own_id and self.lease.may_hold(self._position):
-            return Held(self.lease.queue, self.own_id, self.sequence)
-        return None
+        """Its place, if the program may still settle it."""
+        return Held(self._queue, self.sequence) if self.lease.may_hold(self._position) else None
+
+    def ack_later(self, errors: deque[Exception]) -> None:
+        """Acknowledges it without waiting. A failure is logged, and added to ``errors``."""
+
+        def check(settled: Settled) -> None:
+            if settled.late:
+                fail(self._late(LeaseLost))
+
+        def fail(error: Exception) -> None:
+            self.leave()
+            _log_failure(error)
+            errors.append(QueueGone(str(error)) if isinstance(error, NoSuchQueue) else error)
+
+        request = settle([self], "ack", requests.ack)
+        self._carrier.tell(self._carrier.engine.start, request, inf, Callback(check, fail))
 
     def claim(self) -> bool:
         """Reserves a message that was fetched in advance for the program. Returns False if it is

@@ -17,12 +17,11 @@ from ringway.aio.bodies import Body, store
 from ringway.aio.calling import Call
 from ringway.aio.group import Group, Start
 from ringway.aio.handle import JobHandle
-from ringway.aio.holding import check_put
 from ringway.aio.message import as_messages
 from ringway.aio.renaming import move_to_name
 from ringway.aio.schedules import Scheduled
 from ringway.aio.source import Source
-from ringway.core import arguments, flows, held, requests
+from ringway.core import arguments, flows, requests
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.control import (
     FIRST_PARTITION,
@@ -33,7 +32,6 @@ from ringway.core.control import (
     read_job,
 )
 from ringway.core.deadline import Deadline, Timeout
-from ringway.core.held import Held
 from ringway.core.job import SESSION
 from ringway.core.options import OptionValues, only, patch_of, values_of
 from ringway.core.records import (
@@ -203,10 +201,6 @@ class Queue(Source, Scheduled):
     async def put_records(self, records: list[bytes]) -> Placed:
         """Like :meth:`put_many`, for the encoded jobs of tasks."""
         return await self._put_jobs(records, False, None)
-
-    async def check_ids(self, records: list[bytes], timeout: Timeout, *more: Held | None) -> None:
-        """:class:`ringway.Conflict` if a record has the id of a job that the program holds."""
-        await check_put(self._carrier, self, records, self._carrier.engine.deadline(timeout), *more)
 
     def job(self, id: Label) -> JobHandle[bytes]:
         """The job with this id. The server is not asked."""
@@ -652,12 +646,8 @@ class Queue(Source, Scheduled):
         return queue
 
     async def _put_jobs(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:
-        """Puts records that may have the ids of jobs."""
-        if self._carrier.engine.held or held.in_context.get() or held.in_process:
-            timeout = self._carrier.engine.deadline(timeout)
-            with self._carrier.long_put():
-                await self.check_ids(records, timeout)
-                return await self._put(records, have_ids, timeout)
+        """Puts records that may have ids."""
+        records = self._carrier.engine.holdings.name_in(records, self.name)
         return await self._put(records, have_ids, timeout)
 
     async def _put(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:

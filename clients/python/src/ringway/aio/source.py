@@ -122,7 +122,11 @@ class Source:
         if delivery.messages:
             self._part = part_to_take_from(self._part, delivery.messages[0].sequence)
         carrier, numbered = self._carrier.pinned(), enumerate(delivery.messages)
-        return [Message(carrier, lease, at, delivered) for at, delivered in numbered]
+        name = self._queue_name()
+        return [Message(carrier, name, lease, at, delivered) for at, delivered in numbered]
+
+    def _queue_name(self) -> str:
+        return self.name
 
     def consume(
         self,

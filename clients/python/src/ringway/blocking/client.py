@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 from ringway.blocking.bound import Bound
 from ringway.blocking.carrier import Carrier
 from ringway.blocking.flow import Flow
-from ringway.blocking.holding import check_publish
 from ringway.blocking.message import as_messages
 from ringway.blocking.queue import Queue
 from ringway.blocking.replying import Requester
@@ -195,8 +194,7 @@ class Client:
         """Puts a message, or a batch, to every queue that is bound to this name.
 
         :class:`ringway.PublishIncomplete` if a queue refuses it, unless ``allow_partial`` is set,
-        and if no queue stores it, unless ``allow_unheard`` is set. :class:`ringway.Conflict` if a
-        message has the id of a job that the program holds in one of these queues.
+        and if no queue stores it, unless ``allow_unheard`` is set.
         """
         allowed = switch(allow_partial, "allow_partial"), switch(allow_unheard, "allow_unheard")
         with self.carrier.long_put(), Reading(messages):
@@ -204,7 +202,7 @@ class Client:
             if not records:
                 raise InvalidArgument("messages is empty: there is nothing to publish")
             deadline = self.carrier.engine.deadline(timeout)
-            check_publish(self, name, records, deadline)
+            records = self.carrier.engine.holdings.name_in(records, None)
             published = self.bound.publish(requests.publish(name, records), deadline)
         return published.checked(name, *allowed)
 

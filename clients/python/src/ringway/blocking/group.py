@@ -93,6 +93,9 @@ class Group(Source):
         if self.name == "default":  # Each new queue has this group, which would keep all messages.
             self._queue.remember("deleted group", self.name, _delete_default)
 
+    def _queue_name(self) -> str:
+        return self._queue.name
+
     def ask(self, make: Callable[[int], Request[T]], timeout: Timeout = None) -> T:
         """Sends a request about the group's queue, after restoring the group if necessary."""
         deadline = self._carrier.engine.deadline(timeout)

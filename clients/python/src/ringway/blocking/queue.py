@@ -18,12 +18,11 @@ from ringway.blocking.bodies import Body, store
 from ringway.blocking.calling import Call
 from ringway.blocking.group import Group, Start
 from ringway.blocking.handle import JobHandle
-from ringway.blocking.holding import check_put
 from ringway.blocking.message import as_messages
 from ringway.blocking.renaming import move_to_name
 from ringway.blocking.schedules import Scheduled
 from ringway.blocking.source import Source
-from ringway.core import arguments, flows, held, requests
+from ringway.core import arguments, flows, requests
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.control import (
     FIRST_PARTITION,
@@ -34,7 +33,6 @@ from ringway.core.control import (
     read_job,
 )
 from ringway.core.deadline import Deadline, Timeout
-from ringway.core.held import Held
 from ringway.core.job import SESSION
 from ringway.core.options import OptionValues, only, patch_of, values_of
 from ringway.core.records import (
@@ -204,10 +202,6 @@ class Queue(Source, Scheduled):
     def put_records(self, records: list[bytes]) -> Placed:
         """Like :meth:`put_many`, for the encoded jobs of tasks."""
         return self._put_jobs(records, False, None)
-
-    def check_ids(self, records: list[bytes], timeout: Timeout, *more: Held | None) -> None:
-        """:class:`ringway.Conflict` if a record has the id of a job that the program holds."""
-        check_put(self._carrier, self, records, self._carrier.engine.deadline(timeout), *more)
 
     def job(self, id: Label) -> JobHandle[bytes]:
         """The job with this id. The server is not asked."""
@@ -653,12 +647,8 @@ class Queue(Source, Scheduled):
         return queue
 
     def _put_jobs(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:
-        """Puts records that may have the ids of jobs."""
-        if self._carrier.engine.held or held.in_context.get() or held.in_process:
-            timeout = self._carrier.engine.deadline(timeout)
-            with self._carrier.long_put():
-                self.check_ids(records, timeout)
-                return self._put(records, have_ids, timeout)
+        """Puts records that may have ids."""
+        records = self._carrier.engine.holdings.name_in(records, self.name)
         return self._put(records, have_ids, timeout)
 
     def _put(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:

@@ -1,8 +1,8 @@
-"""The jobs that the program holds, so that it cannot put one of them again.
+"""The messages that the program holds, so that it cannot lose one by putting it again.
 
-Such a put is a duplicate, and is lost when the job ends. The server refuses it only on the
-connection that holds the job, and not in a publish or a transfer. A worker process imports this
-module, so it imports little.
+Such a put would be a duplicate of a job that is about to end. The server refuses it if the put
+names the held message, whatever its connection. A worker process imports this module, so it imports
+little.
 """
 
 from __future__ import annotations
@@ -11,31 +11,23 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import NamedTuple
 
-from ringway.core.job import Job
-
 
 class Held(NamedTuple):
-    """A job that has an id of its own."""
+    """A leased message."""
 
-    queue: int | str
-    """The id of its queue. A worker process knows only the name."""
-    id: str
+    queue: str
     sequence: int
 
 
 Holder = Callable[[], Held | None]
-"""Returns the job, unless that is settled or has no id."""
+"""Returns the message, unless that is settled."""
 in_context: ContextVar[Holder | None] = ContextVar("held", default=None)
 """The job of a handler of ``work()``, or the message of a loop of ``consume()``."""
-in_process: list[Holder] = []
+in_process: list[Held] = []
 """The job of a worker process. It also counts for the threads that the job starts."""
 
 
-def of_job(job: Job, queue: int | str) -> Held | None:
-    """The job of a pool."""
-    return Held(queue, own, job.sequence) if (own := job.id) else None
-
-
 def by_caller() -> list[Held]:
-    """The jobs on which this thread or task works, with whichever client."""
-    return [held for holder in (in_context.get(), *in_process) if holder and (held := holder())]
+    """The messages on which this thread or task works, with whichever client."""
+    holder = in_context.get()
+    return [held, *in_process] if holder and (held := holder()) else in_process.copy()

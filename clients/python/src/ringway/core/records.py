@@ -123,15 +123,19 @@ class NewMessage:
             yield _attribute(_BLOB, struct.pack("<QQ", *self.blob))
 
 
-def job_ids(records: Iterable[bytes]) -> set[str]:
-    """The ids of the encoded messages, except those that may be dropped for an earlier job."""
-    ids = set()
-    for record in records:
-        if record.find(_ID_NAME, _RECORD.size, _RECORD.size + _RECORD.unpack_from(record)[1]) > 0:
-            headers = dict(read_record(Fields(record)).headers)
-            if _KEEP_EARLIER not in headers and (id := text_of(headers.get(ID))):
-                ids.add(id)
-    return ids
+def ids_of(record: bytes) -> list[bytes]:
+    """The :meth:`Record.ids` of an encoded message."""
+    size = _RECORD.unpack_from(record)[1]
+    head = _RECORD.pack(size, size, 0) + record[_RECORD.size : _RECORD.size + size]
+    return read_record(Fields(head)).ids() if size else []
+
+
+def with_header(record: bytes, name: str, value: bytes) -> bytes:
+    """An encoded message with a further header."""
+    header = _attribute(_HEADER, bytes([len(name)]) + name.encode() + value)
+    length, attributes, _ = _RECORD.unpack_from(record)
+    head = _RECORD.pack(length + len(header), attributes + len(header), 0)
+    return head + header + record[_RECORD.size :]
 
 
 def is_remembered(dedup_id: Text | None) -> bool:
@@ -178,6 +182,12 @@ class Record:
     blob: Blob | None = None
     trailer: int = 0
     """The bytes at the end of the blob that are headers."""
+    dedup_id: bytes | None = None
+
+    def ids(self) -> list[bytes]:
+        """The ids by which a put can repeat it. An id that the queue has chosen is none."""
+        ids = [value for name, value in self.headers if name == ID and value[:1] != b"@"]
+        return [*ids, self.dedup_id] if self.dedup_id else ids
 
     def add_trailer(self, trailer: bytes) -> None:
         """Adds the headers of a message of SQS that were too long for its record."""
@@ -239,6 +249,8 @@ def _apply(record: Record, tag: int, value: bytes) -> None:
         record.ttl = int.from_bytes(value, "little") / 1000
     elif tag == _PRIORITY:
         record.priority = value[0]
+    elif tag == _DEDUP_ID:
+        record.dedup_id = value
     elif tag == _HEADER:
         end = 1 + value[0]
         record.headers.append((value[1:end].decode("utf-8", "replace"), value[end:]))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from functools import lru_cache
 from time import monotonic
 
@@ -44,11 +43,6 @@ def part_to_take_from(last: tuple[int, int], sequence: int) -> tuple[int, int]:
 def any_part() -> int:
     """A number with which clients choose different parts, also after a fork."""
     return int.from_bytes(os.urandom(3), "little")
-
-
-def matches(pattern: str, name: str) -> bool:
-    """Whether a binding with this pattern gets the messages that are published under a name."""
-    return bool(re.fullmatch(re.escape(pattern).replace(r"\*", "[^./]+").replace(">", ".+"), name))
 
 
 class Spreading:

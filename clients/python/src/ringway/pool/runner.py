@@ -35,10 +35,16 @@ class Runner:
     """Its public methods are called in the loop of the engine, and so is ``returned``."""
 
     def __init__(
-        self, handle: Handler, loop: object, tell: Tell, returned: Callable[[Run, Outcome], None]
+        self,
+        queue: str,
+        handle: Handler,
+        loop: object,
+        tell: Tell,
+        returned: Callable[[Run, Outcome], None],
     ) -> None:
         if not callable(handle):
             raise InvalidArgument(f"handle is {handle!r}: pass a function that takes a job")
+        self._queue = queue
         self._handle, self._tell, self._returned = handle, tell, returned
         is_async = any(map(inspect.iscoroutinefunction, (handle, type(handle).__call__)))
         self._terms = Terms(is_async)
@@ -110,7 +116,7 @@ class Runner:
     def _call(self, run: Run) -> Outcome | None:
         """Returns None if the handler has returned an awaitable, which continues in the loop."""
         hooks.finisher.set(self._finish_from_thread)
-        _note_held(run)
+        self._note_held(run)
         try:
             if databases.DJANGO in sys.modules:
                 result = databases.within_job(partial(self._handle, run.job))
@@ -141,7 +147,7 @@ class Runner:
             self._tell(self._returned, run, outcome)
 
     async def _await(self, run: Run, work: Callable[[], Any]) -> None:
-        _note_held(run)
+        self._note_held(run)
         cancellable = partial(self._finish, run, work)
         try:
             if databases.DJANGO in sys.modules:
@@ -185,9 +191,8 @@ class Runner:
             raise RuntimeError("the pool has ended")
         return self._loop
 
-
-def _note_held(run: Run) -> None:
-    held.in_context.set(partial(held.of_job, run.job, run.identity[0]))
+    def _note_held(self, run: Run) -> None:
+        held.in_context.set(partial(held.Held, self._queue, run.identity[1]))
 
 
 async def _finished(work: Callable[[], Any]) -> Any:

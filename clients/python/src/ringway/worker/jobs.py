@@ -14,7 +14,6 @@ import socket
 import struct
 import sys
 from _thread import RLock
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ringway.core import held
@@ -110,7 +109,7 @@ class Worker:
         uncommitted = None
         try:
             try:
-                held.in_process[:] = [partial(held.of_job, job, self._queue or "")]
+                held.in_process[:] = [held.Held(self._queue or "", job.sequence)]
                 signals.cancel = self._cancel
                 if databases.DJANGO in sys.modules:
                     databases.before_job(self._await)
