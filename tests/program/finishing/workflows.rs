@@ -196,6 +196,7 @@ fn an_instance_whose_message_has_vanished_is_stuck_also_after_a_restart() {
     let wanted = WorkflowList { stuck: true, ..WorkflowList::default() };
     assert_eq!(order.instances(&wanted).expect("a page").counts.stuck, 1);
     assert!(stuck(&order, "1").contains("ended without a result"));
+    client.declare(STEPS[1], None).expect("only this brings the deleted queue back");
     order.retry("1", None).expect("it is stuck");
     for queue in STEPS {
         assert_eq!(finish(&client, &take(&client, queue), Outcome::Done(b"")), Ok(1));

@@ -263,8 +263,8 @@ impl Performer {
         self.admit_result(put.queue, bytes, || has_few && is_awaited() && !is_progress(put.records))
     }
 
-    /// Returns true if a result without room can be dropped. Its message, such as one that was moved
-    /// or copied, cannot be recalled, and would keep its worker from the steps that make room.
+    /// Returns true if a result without room can be dropped. A message that was moved or copied
+    /// cannot be recalled, and would keep its worker from the steps that make room.
     pub(super) fn is_spare_result(&self, put: &Put<'_>) -> bool {
         let workflow = self.stores.get(put.queue).workflow(put.queue);
         workflow.is_some_and(|it| put.records.iter().all(|result| it.can_do_without(&result)))
