@@ -23,11 +23,10 @@ Holder = Callable[[], Held | None]
 """Returns the message, unless that is settled."""
 in_context: ContextVar[Holder | None] = ContextVar("held", default=None)
 """The job of a handler of ``work()``, or the message of a loop of ``consume()``."""
-in_process: list[Held] = []
+in_process: list[Holder] = []
 """The job of a worker process. It also counts for the threads that the job starts."""
 
 
 def by_caller() -> list[Held]:
     """The messages on which this thread or task works, with whichever client."""
-    holder = in_context.get()
-    return [held, *in_process] if holder and (held := holder()) else in_process.copy()
+    return [held for holder in (in_context.get(), *in_process) if holder and (held := holder())]

@@ -109,7 +109,7 @@ class Worker:
         uncommitted = None
         try:
             try:
-                held.in_process[:] = [held.Held(self._queue or "", job.sequence)]
+                held.in_process[:] = [lambda: held.Held(self._queue or "", job.sequence)]
                 signals.cancel = self._cancel
                 if databases.DJANGO in sys.modules:
                     databases.before_job(self._await)
