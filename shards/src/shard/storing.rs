@@ -28,6 +28,12 @@ use crate::storage::recovery::{Progress, recover};
 use crate::storage::replicated::add_section;
 use crate::world::{Purpose, World};
 
+/// Full followers report their room much less often than a shard turns. So results get only this
+/// fraction of it for so long. Otherwise they would take the room of the next checkpoint, and only
+/// a checkpoint frees files.
+const PORTIONS: usize = 32;
+const PORTION_NS: u64 = 200_000_000;
+
 const FULL: Rejection = Rejection::new(
     Code::ResourceExhausted,
     "the disk of the server is full: takes and acknowledgements are served, puts when it has room",
@@ -161,10 +167,12 @@ fn limit_by_cluster(performer: &mut Performer, proposer: &Proposer, host: &Archi
     let outruns_disk = waiting as u64 >= host.log_room_bytes(false) / 2 / host.shards() as u64;
     let is_behind = proposer.is_behind() || outruns_disk;
     performer.not_stored = refusal(is_full.then_some(MEMBER_FULL), host.lacks_files(), is_behind);
-    let (mut room, mut shortage) = (host.moved_bytes_max(), Shortage::Nothing);
+    let (mut room, mut shortage, mut portion) = (host.moved_bytes_max(), Shortage::Nothing, None);
     if is_full {
         // Of the other hosts, only the room for the state is known.
-        let shared = proposer.checkpoint_room_bytes().saturating_sub(LOG_START_BYTES / 2) as usize;
+        let reported = proposer.checkpoint_room_bytes();
+        let shared = reported.saturating_sub(LOG_START_BYTES / 2) as usize;
+        portion = (reported < u64::MAX).then(|| shared.div_ceil(PORTIONS * host.shards()));
         room = [if host.is_full() { shared } else { 0 }, shared];
         shortage = if shared <= waiting { Shortage::Growth } else { shortage };
         for archive in written_by(proposer, host) {
@@ -174,7 +182,13 @@ fn limit_by_cluster(performer: &mut Performer, proposer: &Proposer, host: &Archi
         }
     }
     performer.shortage = shortage;
-    performer.stores.journal().set_room(room.map(|bytes| bytes.saturating_sub(waiting)));
+    let room = room.map(|bytes| bytes.saturating_sub(waiting).min(portion.unwrap_or(usize::MAX)));
+    let is_portioned = portion.is_some() && room[1] > 0;
+    if !is_portioned || performer.now.ns >= performer.room.portion_ends_ns {
+        performer.stores.journal().set_room(room);
+        performer.room.portion_ends_ns =
+            if is_portioned { performer.now.ns + PORTION_NS } else { 0 };
+    }
 }
 
 /// Returns why no further messages can be stored.

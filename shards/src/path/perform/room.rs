@@ -84,6 +84,8 @@ pub(crate) struct LastRoom {
     pub(super) checks_starts_ns: u64,
     /// The bytes of results that the room for checkpoints may not show yet. Each look halves them.
     pub state_bytes: Cell<u64>,
+    /// Until when the journal keeps its portion of the room of a full cluster.
+    pub portion_ends_ns: u64,
     /// When its workflows are counted again.
     pub count_ns: u64,
     /// The number of its workflows with running instances and their bytes, and those of the server.
@@ -100,6 +102,7 @@ impl Default for LastRoom {
             promised: (0, 0),
             checks_starts_ns: 0,
             state_bytes: Cell::new(0),
+            portion_ends_ns: 0,
             count_ns: 0,
             own_workflows: [0; 2],
             all_workflows: [0; 2],
@@ -173,9 +176,8 @@ impl Performer {
     /// Refuses a put that starts instances of a workflow which has no room for them.
     #[cold]
     pub(super) fn check_starts(&self, put: &Put<'_>) -> Result<(), Rejection> {
-        let is_result = |it: Record<'_>| names_step(&it) && it.header(REPLY_TO).is_none();
         match self.may_start(put.queue) {
-            Err(_) if put.records.iter().all(is_result) => Ok(()),
+            Err(_) if put.records.iter().all(|it| is_result(&it)) => Ok(()),
             outcome => outcome,
         }
     }
@@ -266,8 +268,11 @@ impl Performer {
     /// Returns true if a result without room can be dropped. A message that was moved or copied
     /// cannot be recalled, and would keep its worker from the steps that make room.
     pub(super) fn is_spare_result(&self, put: &Put<'_>) -> bool {
-        let workflow = self.stores.get(put.queue).workflow(put.queue);
-        workflow.is_some_and(|it| put.records.iter().all(|result| it.can_do_without(&result)))
+        self.stores.get(put.queue).workflow(put.queue).is_some_and(|workflow| {
+            let is_unknown =
+                |it: &Record<'_>| is_result(it) && workflow.step_ended_by(it).is_none();
+            put.records.iter().all(|it| is_unknown(&it) || workflow.can_do_without(&it))
+        })
     }
 
     /// Claims room for results that instances keep, and that each checkpoint has to hold.
@@ -374,6 +379,11 @@ impl Performer {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns true if a message for a workflow ends a step, and starts no instance.
+fn is_result(message: &Record<'_>) -> bool {
+    names_step(message) && message.header(REPLY_TO).is_none()
 }
 
 /// Returns the memory that is used, claimed, or kept for indexes and checkpoints.
