@@ -139,9 +139,11 @@ fn jobs_end_although_the_disk_has_no_room_for_their_letters() {
     let url = format!("http://{}/readyz", server.address);
     within("the server says so", PATIENCE, || curl(&url, &[]).contains("the disk is full"));
     let one = TakeOptions { messages_max: 1, wait: PATIENCE, ..TakeOptions::default() };
-    let mut step = None;
+    let (mut step, mut have_waited) = (None, false);
     for _ in 0..=ids.len() {
         let taken = client.take(jobs, &one).expect("the key is free");
+        // Checkpoints make room for them later.
+        have_waited |= client.stat_queue(jobs).expect("it exists").get(0, "delayed") > 0;
         let is_step = taken.messages().next().expect("one is ready").record.payload.is_empty();
         match is_step {
             true => step = Some(taken),
@@ -155,7 +157,7 @@ fn jobs_end_although_the_disk_has_no_room_for_their_letters() {
         let job = client.wait_for_job(jobs, id, PATIENCE).expect("it has ended");
         assert_eq!(job.state, JobState::Dead);
     }
-    assert!(client.stat_queue(jobs).expect("it exists").get(0, "delayed") > 0, "some letters wait");
+    assert!(have_waited, "some letters wait");
     fs::remove_file(filler).expect("it was written");
     let (dead, mut letters) = (client.open("jobs.dead").expect("it has letters"), 0);
     within("all letters have been made", PATIENCE, || {
