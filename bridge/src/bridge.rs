@@ -192,20 +192,21 @@ async fn deliver<T: Target>(
 ) -> Result<(), Trouble> {
     status.begin(&messages);
     let (mut verdicts, mut pause) = (vec![Verdict::Open; messages.len()], PAUSE);
+    let mut is_connected = true;
     loop {
-        let written = target.write(&messages, &mut verdicts);
+        let written = async {
+            if !is_connected {
+                // The settings were right at the start, so each error here passes, too.
+                (*target, is_connected) = (write().await?, true);
+            }
+            target.write(&messages, &mut verdicts).await
+        };
         let Err(trouble) = while_held(&receipt, written).await? else { break };
         status.note(&trouble.text);
         if rest(&mut pause, stopped).await {
             return Ok(());
         }
-        if trouble.remedy != Remedy::Wait {
-            // The settings were right at the start, so this passes, too.
-            match write().await {
-                Ok(again) => *target = again,
-                Err(trouble) => status.note(&trouble.text),
-            }
-        }
+        is_connected &= trouble.remedy == Remedy::Wait;
     }
     receipt.settle(&verdicts).await?;
     status.settle(&verdicts);
