@@ -40,8 +40,8 @@ struct Shared {
     /// free, so it must not become visible before their removal from the ring.
     committed: AtomicU64,
     is_full: AtomicBool,
-    /// While too many disks are full: by how much the state may grow on a majority of them.
-    checkpoint_room_bytes: AtomicU64,
+    /// The size of the state up to which checkpoints fit on the disks of a majority.
+    state_bytes_max: AtomicU64,
     /// Whether the shard has connections that may still get a reply.
     is_answering: AtomicBool,
     /// Whether its clients have also had time to read the last ones.
@@ -110,6 +110,7 @@ pub struct Proposals {
 /// Creates both ends. `cluster` is woken for each proposal.
 pub fn connect(cluster: Waker) -> (Proposer, Proposals) {
     let ((ring, from_shard), shared) = (RingBuffer::new(PROPOSAL_SLOTS), Arc::<Shared>::default());
+    shared.state_bytes_max.store(u64::MAX, Relaxed);
     let proposals = Proposals { ring: from_shard, shared: shared.clone() };
     let (cluster, (gathered, gathered_after, in_flight)) =
         (WokenAtEnd(cluster), Default::default());
@@ -264,10 +265,11 @@ impl Proposer {
         self.routes.iter().any(|route| route.shared.is_full.load(Relaxed))
     }
 
-    /// Returns by how many bytes the state may grow on the disks of a majority, if these are full.
-    pub(crate) fn checkpoint_room_bytes(&self) -> u64 {
-        let full = self.routes.iter().filter(|route| route.shared.is_full.load(Relaxed));
-        full.map(|route| route.shared.checkpoint_room_bytes.load(Relaxed)).min().unwrap_or(u64::MAX)
+    /// Returns by how many bytes the state may grow on the disks of a majority, if they set a
+    /// limit. They are always behind, so the state is that of this host.
+    pub(crate) fn checkpoint_room_bytes(&self, host: &Archive) -> Option<u64> {
+        let all = self.routes.iter().map(|route| route.shared.state_bytes_max.load(Relaxed));
+        Some(all.filter(|bytes| *bytes < u64::MAX).min()?.saturating_sub(host.state_bytes()))
     }
 
     /// Returns true if another host is about to lead. Changes are committed for a moment longer.
@@ -320,11 +322,13 @@ impl Proposals {
         self.wake();
     }
 
-    /// Says by how many bytes the state may grow while puts are refused.
-    pub fn set_checkpoint_room(&self, bytes: u64) {
-        if self.shared.checkpoint_room_bytes.load(Relaxed) != bytes {
-            self.shared.checkpoint_room_bytes.store(bytes, Relaxed);
-            self.wake();
+    /// Says up to which size of the state checkpoints fit on the disks of a majority.
+    pub fn set_state_bytes_max(&self, bytes: u64) {
+        if self.shared.state_bytes_max.load(Relaxed) != bytes {
+            self.shared.state_bytes_max.store(bytes, Relaxed);
+            if self.shared.is_full.load(Relaxed) {
+                self.wake();
+            }
         }
     }
 

@@ -115,8 +115,15 @@ impl Log {
 
     /// Returns about how many bytes the entries after the checkpoint have.
     pub fn bytes(&self) -> u64 {
-        let step = self.slots.len().div_ceil(SAMPLED_ENTRIES).max(1);
-        self.slots.iter().step_by(step).map(|slot| u64::from(slot.length) * step as u64).sum()
+        self.bytes_after(0)
+    }
+
+    /// Like [`Log::bytes`], for those after an index.
+    pub fn bytes_after(&self, index: u64) -> u64 {
+        let skipped = index.clamp(self.base(), self.last()) - self.base();
+        let slots = self.slots.range(skipped as usize..);
+        let step = slots.len().div_ceil(SAMPLED_ENTRIES).max(1);
+        slots.step_by(step).map(|slot| u64::from(slot.length) * step as u64).sum()
     }
 
     /// Returns true if the entries in memory are enough for one order to the shards.

@@ -199,6 +199,8 @@ pub struct Node {
     transfers: transfer::Transfers,
     /// The last index of the log when the next entry did not fit on the disk.
     declined_at: Option<u64>,
+    /// Whether the disk was full at the last tick.
+    was_full: bool,
     /// What the coordinator adds to the reports of group 0.
     of_host: Report,
     guidance: Guidance,
@@ -258,6 +260,7 @@ impl Node {
             checkpoints: checkpoints::Checkpoints::default(),
             transfers: transfer::Transfers::default(),
             declined_at: None,
+            was_full: false,
             of_host: Report::default(),
             guidance: Guidance::default(),
             news: News::default(),

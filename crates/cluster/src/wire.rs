@@ -230,9 +230,6 @@ pub struct Report {
     /// Whether its disk has no room for the next entry.
     #[prost(bool, tag = 40)]
     pub declines: bool,
-    /// By how much the state may grow, so that its checkpoints still fit.
-    #[prost(uint64, optional, tag = 41)]
-    pub checkpoint_room_bytes: Option<u64>,
     /// Whether its process was told to end.
     #[prost(bool, tag = 42)]
     pub is_stopping: bool,
@@ -251,6 +248,9 @@ pub struct Report {
     /// Whether it has started from a backup, and has not caught up since.
     #[prost(bool, tag = 47)]
     pub is_restored: bool,
+    /// The size of the state up to which its checkpoints fit. 0.2.0 uses the tag 41 for the room.
+    #[prost(uint64, optional, tag = 48)]
+    pub state_bytes_max: Option<u64>,
 }
 
 /// What the leader holds against a member. The next leader continues with it.

@@ -28,9 +28,9 @@ use crate::storage::recovery::{Progress, recover};
 use crate::storage::replicated::add_section;
 use crate::world::{Purpose, World};
 
-/// Full followers report their room much less often than a shard turns. So results get only this
-/// fraction of it for so long. Otherwise they would take the room of the next checkpoint, and only
-/// a checkpoint frees files.
+/// Full followers report their room much less often than a shard turns. So steps, results and dead
+/// letters get only this fraction of it for so long. Otherwise their payloads would take the room
+/// of the next checkpoint, and only a checkpoint frees files.
 const PORTIONS: usize = 32;
 const PORTION_NS: u64 = 200_000_000;
 
@@ -134,7 +134,7 @@ impl<W: World> Shard<W> {
         let Some(archive) = self.loader.as_ref().map(|it| it.archive()) else { return u64::MAX };
         let Some(proposer) = &self.proposer else { return archive.checkpoint_room_bytes() };
         let own = written_by(proposer, archive).map(Archive::checkpoint_room_bytes);
-        own.fold(proposer.checkpoint_room_bytes(), u64::min)
+        own.fold(proposer.checkpoint_room_bytes(archive).unwrap_or(u64::MAX), u64::min)
     }
 
     pub(super) fn lacks_files(&self) -> bool {
@@ -170,9 +170,9 @@ fn limit_by_cluster(performer: &mut Performer, proposer: &Proposer, host: &Archi
     let (mut room, mut shortage, mut portion) = (host.moved_bytes_max(), Shortage::Nothing, None);
     if is_full {
         // Of the other hosts, only the room for the state is known.
-        let reported = proposer.checkpoint_room_bytes();
-        let shared = reported.saturating_sub(LOG_START_BYTES / 2) as usize;
-        portion = (reported < u64::MAX).then(|| shared.div_ceil(PORTIONS * host.shards()));
+        let reported = proposer.checkpoint_room_bytes(host);
+        let shared = reported.unwrap_or(u64::MAX).saturating_sub(LOG_START_BYTES / 2) as usize;
+        portion = reported.map(|_| shared.div_ceil(PORTIONS * host.shards()));
         room = [if host.is_full() { shared } else { 0 }, shared];
         shortage = if shared <= waiting { Shortage::Growth } else { shortage };
         for archive in written_by(proposer, host) {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Read;
-use std::process::Command;
 use std::time::Duration;
 
 use ringway_client::{
@@ -14,7 +13,7 @@ use ringway_shards::storage::inspect::Snapshot;
 use serde_json::Value;
 
 use super::{Cluster, curl, until};
-use crate::command::{Server, run, without_settings};
+use crate::command::run;
 use crate::data::history::{check_history, fill_history};
 
 /// Messages that need three times the memory of a host.
@@ -237,7 +236,7 @@ fn a_disk_that_fills_up_shows_over_https_too() {
 #[test]
 fn a_disk_that_fills_up_by_a_split_is_named_before_it_begins() {
     let mut cluster = Cluster::of(2, &[]);
-    start_on_small_disk(&mut cluster, 2);
+    cluster.start_on_small_disk(2);
     cluster.ask(2, &format!("join {}", cluster.ip(0))).well();
     let refused = cluster.ask(0, "split 64");
     let why = refused.one_line(1);
@@ -259,7 +258,7 @@ fn a_disk_that_fills_up_keeps_the_survivors_of_each_file() {
 /// The survivors stay leased while the other messages are consumed.
 fn check_exchange(size: usize, survives: fn(u64) -> bool) {
     let mut cluster = Cluster::of(2, &[]);
-    start_on_small_disk(&mut cluster, 2);
+    cluster.start_on_small_disk(2);
     cluster.ask(2, &format!("join {}", cluster.ip(0))).well();
     let (client, batch) = (cluster.client(), vec![vec![7; size]; (512 << 10) / size]);
     let [old, new] = [("old", 56), ("new", 12)].map(|(name, puts)| {
@@ -301,14 +300,6 @@ fn check_exchange(size: usize, survives: fn(u64) -> bool) {
     }
 }
 
-fn start_on_small_disk(cluster: &mut Cluster, host: usize) {
-    let line = r#"mkdir "$0" && mount -t tmpfs -o size=24m tmpfs "$0" && exec "$@""#;
-    let mut small = without_settings(Command::new("unshare"));
-    small.args(["--map-root-user", "--mount", "sh", "-c", line, &cluster.data(host)]);
-    small.arg(env!("CARGO_BIN_EXE_ringway"));
-    cluster.start_with(host, |flags| Server::start_as(small, flags));
-}
-
 fn check_full_follower(has_tls: bool) {
     let mut cluster = Cluster::new(&[]);
     cluster.log_bytes = LOG_BYTES;
@@ -337,7 +328,7 @@ fn check_full_follower(has_tls: bool) {
         let later = snapshot.files().iter().filter(|file| file.is_read);
         later.map(|file| file.end).sum::<u64>() < 5 * LOG_BYTES + (64 << 10)
     });
-    start_on_small_disk(&mut cluster, 2);
+    cluster.start_on_small_disk(2);
     let member = || {
         let status: Value =
             serde_json::from_str(&cluster.ask(0, &format!("ls --json{secure}")).stdout).ok()?;

@@ -19,6 +19,7 @@ mod surroundings;
 mod traces;
 
 use std::collections::BTreeMap;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -27,7 +28,7 @@ use ringway_client::{Client, Error, Level, Options, QueueOptions, TakeOptions};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::command::{Finished, Server, reserve, run};
+use crate::command::{Finished, Server, reserve, run, without_settings};
 use crate::waiting::until;
 
 /// Longer than anything here takes on a slow and busy machine.
@@ -52,7 +53,7 @@ pub fn ask(address: &str, words: &str) -> Finished {
 }
 
 pub fn curl(url: &str, arguments: &[&str]) -> String {
-    let mut command = std::process::Command::new("curl");
+    let mut command = Command::new("curl");
     command.args(["-sSi", "-m", "30", url]).args(arguments);
     Finished::new(command.output().expect("curl is there")).well()
 }
@@ -83,7 +84,7 @@ impl Cluster {
         }
     }
 
-    fn ip(&self, host: usize) -> String {
+    pub fn ip(&self, host: usize) -> String {
         format!("{}.{}", self.network, host + 1)
     }
 
@@ -93,6 +94,15 @@ impl Cluster {
 
     pub fn start(&mut self, host: usize) {
         self.start_with(host, Server::start);
+    }
+
+    /// Starts a host on a disk of 24 MiB. This needs namespaces.
+    pub fn start_on_small_disk(&mut self, host: usize) {
+        let line = r#"mkdir "$0" && mount -t tmpfs -o size=24m tmpfs "$0" && exec "$@""#;
+        let mut small = without_settings(Command::new("unshare"));
+        small.args(["--map-root-user", "--mount", "sh", "-c", line, &self.data(host)]);
+        small.arg(env!("CARGO_BIN_EXE_ringway"));
+        self.start_with(host, |flags| Server::start_as(small, flags));
     }
 
     /// The hosts have different numbers of shards.

@@ -7,6 +7,7 @@ use ringway_client::{Batch, Client, NewMessage, Outcome, Paused, TakeOptions, Wo
 
 use super::Data;
 use super::room::on_volume;
+use crate::cluster::Cluster;
 use crate::command::Server;
 use crate::waiting::{until, within};
 
@@ -175,6 +176,21 @@ fn a_disk_that_fills_up_with_long_results_lets_their_instances_end() {
     start(&server.client(), &chain(&["a", "b", "c"]), 250);
     worker.come_late(&server, &["a", "b"]);
     worker.drain(&server, &["a", "b", "c"]);
+}
+
+#[ignore = "needs namespaces"]
+#[test]
+fn a_disk_that_fills_up_on_both_followers_lets_the_instances_end() {
+    let (mut cluster, mut worker) = (Cluster::of(1, &["--memory=512MiB"]), Worker::new(0));
+    for host in [1, 2] {
+        cluster.start_on_small_disk(host);
+        cluster.ask(host, &format!("join {}", cluster.ip(0))).well();
+    }
+    let leader = cluster.server(0);
+    worker.memory_kib_max = u64::MAX;
+    start(&leader.client(), &chain(&["a", "b", "c"]), 400);
+    worker.come_late(leader, &["a", "b"]);
+    worker.drain(leader, &["a", "b", "c"]);
 }
 
 /// An operator moves first steps away, and retries their instances. The moved ones cannot be

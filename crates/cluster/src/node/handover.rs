@@ -95,9 +95,9 @@ impl Node {
         let has_room = self.roster.has_majority(|id| self.is_reachable(id) && !is_full(id));
         let is_any_full = self.roster.voters().any(|voter| is_full(voter.id));
         let refuses = is_full(self.id()) || (is_any_full && !has_room);
-        let room = refuses.then(|| self.checkpoint_room_of_majority()).flatten();
+        let state_bytes_max = self.state_bytes_max_of_majority();
         if let Some(layout) = &mut self.known.layout {
-            (layout.is_full, layout.checkpoint_room_bytes) = (refuses, room);
+            (layout.is_full, layout.state_bytes_max) = (refuses, state_bytes_max);
         }
     }
 

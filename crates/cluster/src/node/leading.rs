@@ -125,7 +125,7 @@ impl Node {
         match (&self.leading, self.known.layout.as_ref().filter(|it| it.id() == self.known.begun)) {
             (None, _) => {}
             (Some(leading), Some(layout)) => leading.shards.iter().for_each(|shard| {
-                shard.set_checkpoint_room(layout.checkpoint_room_bytes.unwrap_or(u64::MAX));
+                shard.set_state_bytes_max(layout.state_bytes_max.unwrap_or(u64::MAX));
                 shard.set_full(layout.is_full);
                 shard.set_format(self.roster.format);
                 if layout.is_ending {

@@ -191,7 +191,7 @@ impl Node {
             last_index: self.core.raft.raft_log.last_index(),
             is_full: self.lacks_room(),
             declines: self.declines(),
-            checkpoint_room_bytes: Some(self.checkpoint_room()),
+            state_bytes_max: Some(self.state_bytes_max()),
             lacks_files: self.lacks_files(),
             is_stalled: self.is_stalled(),
             disk_bytes: self.config.archive.bytes() + self.of_host.disk_bytes,
@@ -211,7 +211,10 @@ impl Node {
     }
 
     pub(super) fn report_to_peers(&mut self) {
-        if self.now % REPEAT_TICKS == 1 {
+        // The puts of a whole second could take all room that a full disk has left.
+        let is_full = self.config.archive.is_full();
+        let has_filled = !std::mem::replace(&mut self.was_full, is_full) && is_full;
+        if self.now % REPEAT_TICKS == 1 || has_filled {
             self.report_now();
         }
     }

@@ -4,10 +4,14 @@
 //! messages that fill the disk. So it *declines* entries that do not fit, as if they were lost on
 //! the way, and reports that. The leader then keeps no log for it, and sends it checkpoints, which
 //! lack the messages that were consumed meanwhile.
+//!
+//! Only a checkpoint frees files, so entries must leave room for the next one. Its size is known
+//! as far as the standby has followed the log. Later entries may add all their bytes to it.
 
 use super::Node;
 use crate::limits::REPEAT_TICKS;
 use raft::eraftpb::{Entry, Message};
+use ringway_shards::limits::LOG_START_BYTES;
 
 impl Node {
     /// Removes the entries from an append for which the disk has no room.
@@ -15,22 +19,27 @@ impl Node {
         let (archive, log) = (&self.config.archive, &self.core.raft.raft_log);
         let bytes = |all: &[Entry]| all.iter().map(|it| it.data.len() as u64).sum::<u64>();
         let unwritten = self.log().files.unwritten_bytes() + bytes(log.unstable_entries());
-        if unwritten + bytes(&append.entries) <= archive.log_room_bytes(false) {
+        let followed = self.standby.followed().unwrap_or(u64::MAX);
+        let pending = unwritten + self.log().bytes_after(followed);
+        if pending + bytes(&append.entries) <= archive.log_room_bytes(false) {
             return;
         }
         let is_needed = self.needs_disk_of(self.id());
         // A checkpoint that frees sparse files needs an entry too.
         let room = archive.log_room_bytes(is_needed || self.log().base() == log.last_index());
-        let mut room = Some(room.saturating_sub(unwritten));
+        let (is_idle, mut sum) = (unwritten == 0 && followed >= log.applied, 0);
         let fits = |entry: &&Entry| {
-            room = room.and_then(|room| room.checked_sub(entry.data.len() as u64));
-            // Puts are refused then, and consumers wait for this entry.
-            room.is_some() || is_needed && entry.index > append.commit
+            let is_first = sum == 0;
+            sum += entry.data.len() as u64;
+            // Consumers wait for such entries. Long ones pass one by one, between checkpoints.
+            let is_awaited = is_needed && entry.index > append.commit;
+            sum <= room.saturating_sub(pending)
+                || is_awaited && (unwritten + sum <= LOG_START_BYTES || is_first && is_idle)
         };
         let (count, last) = (append.entries.iter().take_while(fits).count(), log.last_index());
         let is_next = append.entries.get(count).is_some_and(|entry| entry.index <= last + 1);
         append.entries.truncate(count);
-        if is_next && unwritten == 0 && self.declined_at.replace(last) != Some(last) {
+        if is_next && is_idle && self.declined_at.replace(last) != Some(last) {
             self.config.archive.set_may_free(true);
             self.report_now();
         }
@@ -63,20 +72,19 @@ impl Node {
         self.declined_at == Some(self.log().last())
     }
 
-    /// Returns by how many bytes the state may grow on this disk. Only a full one sets a limit.
-    pub(super) fn checkpoint_room(&self) -> u64 {
-        let archive = &self.config.archive;
-        if archive.is_full() && !self.is_split() {
-            archive.checkpoint_room_bytes()
-        } else {
-            u64::MAX
-        }
+    /// Returns the size of the state up to which checkpoints fit on this disk. The hosts of a split
+    /// cluster have different states, so they set no limit for each other.
+    pub(super) fn state_bytes_max(&self) -> u64 {
+        if self.is_split() { u64::MAX } else { self.config.archive.state_bytes_max() }
     }
 
-    /// Returns by how many bytes the state may grow on the disks of a majority, if that is known.
-    pub(super) fn checkpoint_room_of_majority(&self) -> Option<u64> {
+    /// Returns that size for the disks of a majority, if it is known.
+    pub(super) fn state_bytes_max_of_majority(&self) -> Option<u64> {
         let voters = self.roster.voters().filter(|voter| self.is_reachable(voter.id));
-        let rooms = voters.map(|voter| self.report_of(voter.id).checkpoint_room_bytes);
+        let rooms = voters.map(|voter| match voter.id == self.id() {
+            true => Some(self.state_bytes_max()),
+            false => self.host_report(voter.id)?.state_bytes_max,
+        });
         let mut rooms: Vec<u64> = rooms.collect::<Option<_>>()?;
         rooms.sort_unstable();
         rooms.into_iter().nth_back(self.roster.voters().count() / 2)

@@ -75,6 +75,11 @@ impl Standby {
         )
     }
 
+    /// Returns the index of the last entry that it has got, if it follows the log.
+    pub fn followed(&self) -> Option<u64> {
+        if let State::Following { index, .. } = self.state { Some(index) } else { None }
+    }
+
     /// Returns true if it needs no entry of a log with this last index.
     pub fn is_idle(&self, last: u64) -> bool {
         match self.state {
@@ -140,10 +145,7 @@ impl Node {
 
     /// Returns the index up to which neither the standby nor a follower needs entries.
     pub(super) fn unneeded(&self) -> u64 {
-        match self.standby.state {
-            State::Following { index, .. } => index.min(self.copied_by_all()),
-            _ => self.copied_by_all(),
-        }
+        self.standby.followed().unwrap_or(u64::MAX).min(self.copied_by_all())
     }
 
     fn restore(&mut self) {

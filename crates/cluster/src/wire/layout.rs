@@ -39,12 +39,12 @@ pub struct Layout {
     /// Whether one of the hosts has been silent for a moment.
     #[prost(bool, tag = 10)]
     pub is_doubted: bool,
-    /// While puts are refused: by how much the state may grow on the disks of a majority.
-    #[prost(uint64, optional, tag = 11)]
-    pub checkpoint_room_bytes: Option<u64>,
     /// Whether the shards have to end now. Hosts that miss this notice the silence of the leader.
     #[prost(bool, tag = 12)]
     pub is_over: bool,
+    /// The size of the state up to which checkpoints fit on a majority. 0.2.0 uses the tag 11.
+    #[prost(uint64, optional, tag = 13)]
+    pub state_bytes_max: Option<u64>,
 }
 
 /// A Raft group without which a [`Layout`] has begun.

@@ -66,6 +66,8 @@ pub(super) struct Growth {
     /// The sum of the states of all partitions up to which checkpoints fit.
     state_bytes_max: AtomicU64,
     lacks_checkpoint_room: AtomicBool,
+    /// The step at which the last checkpoint has ended that began before the disk was full.
+    unaware_until: AtomicU64,
     may_lose_room: OnceLock<bool>,
     can_grow: AtomicBool,
     may_copy: AtomicBool,
@@ -91,6 +93,7 @@ impl Default for Growth {
             log_room_bytes: [Room::UNLIMITED.bytes; 2].map(AtomicU64::new),
             state_bytes_max: AtomicU64::new(Room::UNLIMITED.bytes),
             lacks_checkpoint_room: AtomicBool::new(false),
+            unaware_until: AtomicU64::new(0),
             may_lose_room: OnceLock::new(),
             can_grow: AtomicBool::new(true),
             may_copy: AtomicBool::new(true),
@@ -303,9 +306,11 @@ impl Archive {
         false
     }
 
-    /// Returns true if no checkpoint has brought the room for which a log waits since a step.
+    /// Returns true if no checkpoint has brought the room for which a log waits since a step. One
+    /// that began before the disk was full does not count: it, or the next one, needs the reserve.
     fn is_overdue(&self, since: Option<u64>) -> bool {
-        since.is_some_and(|at| self.growth.steps.load(Relaxed) >= at + STUCK_STEPS)
+        let since = since.map(|at| at.max(self.growth.unaware_until.load(Relaxed)));
+        since.is_some_and(|at| self.growth.steps.load(Relaxed).saturating_sub(at) >= STUCK_STEPS)
     }
 
     /// On a full disk, lets a checkpoint free the entries of consumers as soon as they have as many

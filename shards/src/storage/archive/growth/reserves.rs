@@ -53,7 +53,19 @@ impl Archive {
     /// Returns by how many bytes the state may still grow, so that checkpoints continue to fit.
     #[inline]
     pub fn checkpoint_room_bytes(&self) -> u64 {
-        self.growth.state_bytes_max.load(Relaxed).saturating_sub(self.volume.states.sum())
+        self.state_bytes_max().saturating_sub(self.state_bytes())
+    }
+
+    /// Returns the size of the state up to which checkpoints fit.
+    #[inline]
+    pub fn state_bytes_max(&self) -> u64 {
+        self.growth.state_bytes_max.load(Relaxed)
+    }
+
+    /// Returns the size of the state of all partitions.
+    #[inline]
+    pub fn state_bytes(&self) -> u64 {
+        self.volume.states.sum()
     }
 
     /// Returns the bytes that the logs may still get. Changes that are not urgent leave the room
@@ -312,6 +324,8 @@ impl Archive {
                 self.release(state, u64::MAX, budget.last_bytes);
             }
             state.lent_bytes = Some(self.reserved_in(RESERVE));
+        } else {
+            self.growth.unaware_until.store(u64::MAX, Relaxed);
         }
         let mut outcome = write();
         if outcome.as_ref().is_err_and(StorageError::is_full) {
@@ -330,6 +344,7 @@ impl Archive {
         }
         let lacks_room = outcome.as_ref().is_err_and(StorageError::is_full);
         self.growth.lacks_checkpoint_room.store(lacks_room, Relaxed);
+        self.growth.unaware_until.fetch_min(self.growth.steps.load(Relaxed), Relaxed);
         self.end_loan();
         let bytes = before_bytes.max(self.checkpoint_bytes.load(Relaxed));
         // A quiet server will not use the memory of its abstracts and slices again.
