@@ -54,6 +54,11 @@ pub fn names_step(record: &Record<'_>) -> bool {
     record.header(CORRELATION).and_then(Place::read).is_some()
 }
 
+/// Returns true if a message for a workflow ends a step, and starts no instance.
+pub fn is_result(record: &Record<'_>) -> bool {
+    names_step(record) && record.header(REPLY_TO).is_none()
+}
+
 impl<'a> Arrived<'a> {
     /// Finds out what a message means.
     pub fn read(record: &Record<'a>) -> Self {

@@ -63,7 +63,7 @@ mod workflow;
 #[cfg(feature = "engine")]
 pub use advance::Now;
 #[cfg(feature = "engine")]
-pub use arrived::{id_of_start, names_step};
+pub use arrived::{id_of_start, is_result, names_step};
 #[cfg(feature = "engine")]
 pub use definition::{DEFINITION_BYTES_MAX, Definition};
 #[cfg(feature = "engine")]

@@ -91,8 +91,20 @@ impl Store {
         now: Now,
         stored: &mut Stored,
     ) -> Result<(), Rejection> {
-        let outcome = self.store(put, Turn::Last(None), now, stored);
-        outcome.or_else(|why| self.hold_or_refuse(put, None, now, why).map(|_| ()))
+        self.put_at_once_by(None, put, now, stored)
+    }
+
+    /// Like [`Store::put_at_once`], for a sender that may hold messages of the queue.
+    #[inline]
+    fn put_at_once_by(
+        &mut self,
+        putter: Option<Consumer>,
+        put: &Put<'_>,
+        now: Now,
+        stored: &mut Stored,
+    ) -> Result<(), Rejection> {
+        let outcome = self.store(put, Turn::Last(putter), now, stored);
+        outcome.or_else(|why| self.hold_or_refuse(put, None, now, why).map(drop))
     }
 
     /// Like [`Store::put_at_once`], for messages that may exceed quotas.

@@ -29,6 +29,7 @@ use super::{Marks, Recorder, Workflow};
 use crate::SUFFIX;
 use crate::advance::{Now, Turn};
 use crate::arrived::Arrived;
+use crate::arrived::is_result;
 use crate::definition::Step;
 use crate::instance::{Instance, Stage, Status, StepState};
 use crate::size::tree_bytes;
@@ -412,10 +413,10 @@ impl Workflow {
         standing.map_or(0, |it| self.rationing.kept_from(it.rank))
     }
 
-    /// Returns true for a result that its instance does not need: the instance has ended, the step
-    /// has a result, or it is held back and will get a new message.
+    /// Returns true for a result that its instance does not need: the instance has ended or is
+    /// unknown, the step has a result, or it is held back and will get a new message.
     pub fn can_do_without(&self, result: &Record<'_>) -> bool {
-        let Some((place, ..)) = self.find_step_of(result) else { return false };
+        let Some((place, ..)) = self.find_step_of(result) else { return is_result(result) };
         let open = self.instances.get(place.id).filter(|it| it.status.is_open());
         open.is_none_or(|instance| {
             let definition = self.versions[&instance.version].definition.as_ref();

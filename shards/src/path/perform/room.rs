@@ -5,11 +5,10 @@
 
 use std::cell::Cell;
 
-use ringway_protocol::record::REPLY_TO;
 use ringway_protocol::request::Put;
-use ringway_protocol::{Code, QueueId, Record, Rejection};
+use ringway_protocol::{Code, QueueId, Rejection};
 use ringway_workflows::words::Step;
-use ringway_workflows::{Admission, Crowd, Room, Workflow, names_step};
+use ringway_workflows::{Admission, Crowd, Room, Workflow, is_result};
 
 use super::{DRAINING, Performer};
 use crate::limits::{LARGE_QUEUE_DIVISOR, SHED_PUTS_PERCENT};
@@ -268,11 +267,8 @@ impl Performer {
     /// Returns true if a result without room can be dropped. A message that was moved or copied
     /// cannot be recalled, and would keep its worker from the steps that make room.
     pub(super) fn is_spare_result(&self, put: &Put<'_>) -> bool {
-        self.stores.get(put.queue).workflow(put.queue).is_some_and(|workflow| {
-            let is_unknown =
-                |it: &Record<'_>| is_result(it) && workflow.step_ended_by(it).is_none();
-            put.records.iter().all(|it| is_unknown(&it) || workflow.can_do_without(&it))
-        })
+        let workflow = self.stores.get(put.queue).workflow(put.queue);
+        workflow.is_some_and(|workflow| put.records.iter().all(|it| workflow.can_do_without(&it)))
     }
 
     /// Claims room for results that instances keep, and that each checkpoint has to hold.
@@ -379,11 +375,6 @@ impl Performer {
             _ => Ok(()),
         }
     }
-}
-
-/// Returns true if a message for a workflow ends a step, and starts no instance.
-fn is_result(message: &Record<'_>) -> bool {
-    names_step(message) && message.header(REPLY_TO).is_none()
 }
 
 /// Returns the memory that is used, claimed, or kept for indexes and checkpoints.

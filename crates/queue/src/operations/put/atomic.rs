@@ -147,8 +147,7 @@ impl Store {
         {
             (self.controlled.putting, worker) = (Putting::Moved, Some(self.leases[lease].consumer));
         }
-        let outcome = self.store(put, Turn::Last(worker), now, stored);
-        let outcome = outcome.or_else(|why| self.hold_or_refuse(put, None, now, why).map(drop));
+        let outcome = self.put_at_once_by(worker, put, now, stored);
         self.controlled.putting = Putting::New;
         outcome?;
         let settlement = self.ack(settle, now, verdicts)?;
