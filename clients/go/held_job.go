@@ -2,8 +2,10 @@ package ringway
 
 import (
 	"context"
+	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"ringway/internal/wire"
@@ -21,6 +23,21 @@ type heldJob struct {
 
 // heldInContext is the key of the [heldJob] in the context of a handler.
 type heldInContext struct{}
+
+// heldInFile returns the job of a program under `ringway work`, if that has had one with an id.
+func heldInFile() []heldJob {
+	path := os.Getenv("RINGWAY_HOLDS_FILE")
+	if path == "" {
+		return nil
+	}
+	value, _ := os.ReadFile(path)
+	number, queue, _ := strings.Cut(string(value), " ")
+	sequence, err := strconv.ParseUint(number, 10, 64)
+	if err != nil {
+		return nil
+	}
+	return []heldJob{{queue: queue, sequence: sequence}}
+}
 
 // heldJobs has the messages with ids in the deliveries that a client has handed out.
 type heldJobs struct {
@@ -78,12 +95,12 @@ func (h *heldJobs) addJob(id string, job heldJob) {
 func (job heldJob) isOver() bool { return job.ledger != nil && !job.ledger.mayHold(job.index) }
 
 // nameIn returns a message with the headers that name the held messages which it may repeat: the
-// job of a handler's context, and those of the client with its ids. A publish has no queue.
+// job of the program or the context, and those of the client with its ids. A publish has no queue.
 func (h *heldJobs) nameIn(ctx context.Context, m *Message, queue string) *Message {
 	if !m.hasJobID && m.traits&hasDedupID == 0 {
 		return m
 	}
-	var jobs []heldJob
+	jobs := heldInFile()
 	if own, _ := ctx.Value(heldInContext{}).(*heldJob); own != nil {
 		jobs = append(jobs, *own)
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -68,6 +70,18 @@ func TestAHandlerCannotPutItsOwnJob(t *testing.T) {
 			equal(t, stats(ctx, t, q).Puts, 1)
 		})
 	}
+}
+
+func TestAProgramOfAPoolCannotPutItsOwnJob(t *testing.T) {
+	ctx, id := patient(t), ringway.JobID("own")
+	q, file := declare(ctx, t), filepath.Join(t.TempDir(), "holds")
+	must(q.Put(ctx, nil, id))(t)
+	delivery := must(connect(t, shared.Address).Queue(q.Name()).Take(ctx, 1))(t)
+	t.Setenv("RINGWAY_HOLDS_FILE", file)
+	must(q.Put(ctx, nil, id))(t)
+	value := fmt.Appendf(nil, "%020d %s", delivery.Messages[0].Sequence, q.Name())
+	check(t, os.WriteFile(file, value, 0o600))
+	is(t, errorOf(q.Put(ctx, nil, id)), ringway.ErrConflict)
 }
 
 func TestAClientCannotPutTheJobOfItsDelivery(t *testing.T) {

@@ -6,6 +6,7 @@ use ringway_protocol::record::{self, Attribute};
 use ringway_protocol::{Code, Records, Rejection, Tags};
 
 use crate::error::Error;
+use crate::held;
 use crate::new_message::NewMessage;
 
 /// Most bytes of records that one put can carry.
@@ -31,11 +32,13 @@ impl Batch {
     /// Adds a message. [`Error::Invalid`] if it or the batch would be larger than its limit; the
     /// batch then stays as it was.
     pub fn push(&mut self, attributes: &[Attribute<'_>], payload: &[u8]) -> Result<(), Error> {
-        #[cfg(feature = "tokio")]
-        if let Some(outcome) = crate::work::held::push(self, attributes, payload) {
-            return outcome;
-        }
-        self.push_exactly(attributes, payload)
+        use Attribute::{DeduplicationId, Header};
+        let is_id = |it: &_| matches!(it, DeduplicationId(_) | Header { name: record::ID, .. });
+        let Some(held) = attributes.iter().any(is_id).then(held::own_job).flatten() else {
+            return self.push_exactly(attributes, payload);
+        };
+        let header = Header { name: record::HOLDS, value: held.as_bytes() };
+        self.push_exactly(&[attributes, &[header]].concat(), payload)
     }
 
     /// Adds a message with only these attributes.

@@ -66,6 +66,7 @@ mod error;
 mod figures;
 #[cfg(feature = "grpc")]
 pub mod grpc;
+mod held;
 mod link;
 mod new_message;
 mod observer;
@@ -91,6 +92,8 @@ pub use batch::Batch;
 pub use blocking::{Body, Client, Sender, Subscription};
 pub use error::Error;
 pub use figures::FigureTable;
+#[doc(hidden)]
+pub use held::HOLDS_FILE_VARIABLE;
 pub use link::state::{State, Watch};
 pub use new_message::{IntoBytes, NewMessage};
 pub use observer::{Observer, Step};

@@ -36,6 +36,9 @@ pub struct Taken {
     /// Whether a record refers to a blob, and the blobs that were loaded, by index.
     pub(crate) has_blobs: bool,
     pub(crate) blobs: BTreeMap<u32, Vec<u8>>,
+    /// Whether a record has an id, and what keeps it in the [holdings](crate::held) of the client.
+    pub(crate) has_ids: bool,
+    pub(crate) held_in: Option<Arc<str>>,
     tracker: Tracker,
 }
 
@@ -94,6 +97,8 @@ impl Default for Taken {
             count: 0,
             has_blobs: false,
             blobs: BTreeMap::new(),
+            has_ids: false,
+            held_in: None,
             tracker: Tracker::default(),
         }
     }
@@ -145,15 +150,17 @@ impl<'a> Message<'a> {
 impl Taken {
     /// Reads the delivery from a reply and keeps the reply's buffer. Returns the previous buffer.
     pub(crate) fn fill(&mut self, queue: QueueId, frame: Vec<u8>) -> Result<Vec<u8>, Error> {
-        (self.count, self.tracker) = (0, Tracker::default());
+        (self.count, self.held_in, self.tracker) = (0, None, Tracker::default());
         self.blobs.clear();
-        let Self { runs, has_blobs, .. } = self;
+        let Self { runs, has_blobs, has_ids, .. } = self;
         let (lease, times, count, records) = understand(&frame, |reply| {
             let Reply::Delivery(delivery) = reply else { return None };
             runs.clear();
             runs.extend(delivery.runs());
             let records = delivery.records.map_or(0, |records| records.as_bytes().len());
-            *has_blobs = delivery.records.is_some_and(|it| it.tags().meets(Tags::BLOB));
+            let tags = delivery.records.map_or(Tags::NONE, |it| it.tags());
+            *has_blobs = tags.meets(Tags::BLOB);
+            *has_ids = tags.meets(Tags::ID | Tags::DEDUPLICATION);
             let times = (delivery.lease_ms, delivery.dropped);
             Some((delivery.lease, times, delivery.count(), records))
         })?;
@@ -207,6 +214,7 @@ impl Taken {
         let runs = vec![Run { first_sequence: sequence, count: 1, deliveries }];
         let mut one =
             Self { queue: self.queue, lease, lease_ms, runs, frame, count: 1, ..Self::default() };
+        one.held_in.clone_from(&self.held_in);
         one.blobs.extend(self.blobs.get(&message.index).map(|blob| (0, blob.clone())));
         if let Some(tracked) = &self.tracker.0 {
             tracked.settled.fetch_add(1, Ordering::Relaxed);

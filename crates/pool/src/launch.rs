@@ -10,6 +10,7 @@ use std::process::Stdio;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use ringway_client::HOLDS_FILE_VARIABLE;
 use rustix::fs::MemfdFlags;
 use rustix::process::Pid;
 use tokio::process::Command;
@@ -19,6 +20,7 @@ use tokio::time::timeout;
 use super::answer::Line;
 use super::attempts::TaskLimits;
 use super::family::Doomed;
+use super::held::HeldFile;
 use super::process::{Channels, Happening, Process};
 use super::template::{Import, Template};
 
@@ -37,13 +39,13 @@ pub enum Work {
     /// `module:function` of Python, in an interpreter of its own for each worker if `fresh`.
     /// The variables let the function connect to the server of the pool.
     Python { target: String, fresh: bool, variables: Vec<(&'static str, OsString)> },
-    /// A program with its arguments.
-    Program(Vec<OsString>),
+    /// A program with its arguments, for the jobs of a queue.
+    Program { words: Vec<OsString>, queue: String },
 }
 
 impl Work {
     pub fn is_program(&self) -> bool {
-        matches!(self, Self::Program(_))
+        matches!(self, Self::Program { .. })
     }
 }
 
@@ -105,7 +107,7 @@ impl Launcher {
     pub fn files(&self) -> Vec<PathBuf> {
         let target = match &self.work {
             Work::Python { target, .. } => target,
-            Work::Program(words) => {
+            Work::Program { words, .. } => {
                 return words.iter().filter_map(|word| find(Path::new(word))).collect();
             }
         };
@@ -174,13 +176,15 @@ impl Launcher {
             let ended = async { ended.await.unwrap_or_default() };
             return Ok(Process::follow(pid, channels, ended, tell));
         }
+        let mut held = None;
         let (mut command, (channels, ends)) = match &self.work {
             Work::Python { target, variables, .. } => {
                 (python(target, "--fresh", variables)?, Channels::packets()?)
             }
-            Work::Program(words) => {
+            Work::Program { words, queue } => {
                 let mut command = Command::new(&words[0]);
                 command.args(&words[1..]);
+                command.env(HOLDS_FILE_VARIABLE, path_of(held.insert(HeldFile::new(queue)?)));
                 (command, Channels::pipes()?)
             }
         };
@@ -195,7 +199,7 @@ impl Launcher {
         let pid = child.id().and_then(|pid| Pid::from_raw(pid as i32));
         let pid = pid.ok_or_else(|| io::Error::other("the process has ended at once"))?;
         let ended = async move { child.wait().await.unwrap_or_default() };
-        Ok(Process::follow(pid, channels, ended, tell))
+        Ok(Process { held, ..Process::follow(pid, channels, ended, tell) })
     }
 }
 
@@ -216,8 +220,12 @@ fn python(target: &str, mode: &str, variables: &[(&str, OsString)]) -> io::Resul
 fn file_list() -> io::Result<PathBuf> {
     static LIST: LazyLock<rustix::io::Result<OwnedFd>> =
         LazyLock::new(|| rustix::fs::memfd_create("files", MemfdFlags::CLOEXEC));
-    let list = LIST.as_ref().map_err(|error| *error)?;
-    Ok(format!("/proc/{}/fd/{}", std::process::id(), list.as_raw_fd()).into())
+    Ok(path_of(LIST.as_ref().map_err(|error| *error)?))
+}
+
+/// The path under which workers can open a file of this process.
+fn path_of(file: &impl AsRawFd) -> PathBuf {
+    format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()).into()
 }
 
 /// The file that a word of a command line names, if it does.

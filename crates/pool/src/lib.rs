@@ -9,6 +9,7 @@
 //! | `pool` | the state of a pool, the order of its stages, and its end |
 //! | `assign`, `sessions`, `worker` | which worker gets which job |
 //! | `attempts` | the limit of attempts of a job, and when the server hears that it begins |
+//! | `held` | tells a program which job it holds |
 //! | `supervise` | starts and ends workers |
 //! | `lines`, `unread` | which job a worker's line ends, and workers that read no job |
 //! | `reload` | loads new code, and replaces the workers with it |
@@ -29,6 +30,7 @@ mod attempts;
 mod credit;
 mod family;
 mod guard;
+mod held;
 mod input;
 mod job;
 mod launch;
@@ -94,7 +96,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How often it reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// File descriptors that each worker needs here while it starts, and those for all else.
-const FILES_PER_WORKER: u64 = 8;
+const FILES_PER_WORKER: u64 = 9;
 const FILES_BESIDE: u64 = 256;
 
 #[derive(Args)]
@@ -275,7 +277,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
                 variables.push((QUEUE_VARIABLE, name.clone().into()));
                 Work::Python { target, fresh: arguments.fresh, variables }
             }
-            None => Work::Program(arguments.command),
+            None => Work::Program { words: arguments.command, queue: name.clone() },
         },
         group: arguments.group.clone(),
         deadline: arguments.deadline.map(|deadline| deadline.0),

@@ -14,6 +14,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 
 use super::family::{kill_group, kill_tree};
+use super::held::HeldFile;
 use super::input::Input;
 use super::output::Log;
 
@@ -91,6 +92,8 @@ pub struct Process {
     pub pid: Pid,
     pub log: Arc<Log>,
     pub input: Input,
+    /// A Python worker knows its job without this.
+    pub held: Option<HeldFile>,
 }
 
 impl Process {
@@ -111,7 +114,7 @@ impl Process {
             let _ = tokio::time::timeout(LAST_LINES, &mut copying).await;
             tell(Happening::Ended(status));
         });
-        Self { pid, log, input }
+        Self { pid, log, input, held: None }
     }
 
     /// Ends the process, its descendants and its group at once.

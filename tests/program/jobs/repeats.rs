@@ -88,6 +88,64 @@ fn a_worker_cannot_lose_the_job_that_it_puts_again() {
 }
 
 #[test]
+fn a_client_names_the_messages_of_its_deliveries_on_every_path() {
+    let server = serve();
+    let (worker, other) = (server.client(), server.client());
+    let job = || NewMessage::new("tea").key("k").deduplication_id("7");
+    let mut batch = Batch::default();
+    batch.add(&job()).expect("it fits");
+    for (name, spread) in [("plain", 0), ("wide", 2)] {
+        let options = QueueOptions { spread, ..Default::default() };
+        let id = worker.declare(name, Some(options)).expect("declared");
+        worker.bind(id, name).expect("bound");
+        worker.put_batch(id, &batch).expect("put");
+        let taken = take(&worker.queue(name));
+        assert_eq!(outcome(&worker, name, job()), CONFLICT, "{name}");
+        assert!(matches!(worker.publish(name, &batch), Err(Error::PublishRefused(_))), "{name}");
+        let transferred = worker.transfer(&taken, &[taken.all()], id, &batch);
+        assert_eq!(transferred.map(drop).map_err(|it| it.code()), Err(Some(Code::Conflict)));
+        let sender = worker.sender(id);
+        sender.send(&job()).expect("gathered");
+        assert_eq!(sender.flush().map_err(|it| it.code()), Err(Some(Code::Conflict)));
+        assert_eq!(outcome(&other, name, job()), Ok(true));
+        worker.ack(&taken, &[taken.all()]).expect("settled");
+        assert_eq!(outcome(&worker, name, job()), Ok(true));
+    }
+}
+
+/// Puts each job again with a command and with a client, and notes what they answer.
+const PUTS_AGAIN: &str = r#"
+import json, subprocess, sys, ringway
+program, address = sys.argv[1:]
+for job in map(json.loads, sys.stdin):
+    name = job["payload"]
+    put = [program, "queue", "put", "jobs", name, f"--{name}", name, "--address", address]
+    said = subprocess.run(put, capture_output=True, text=True).stderr
+    try:
+        options = {name.replace("-", "_"): name}
+        ringway.Client(address).queue("jobs").put(name, **options)
+    except ringway.Conflict as error:
+        said += str(error)
+    with open("refusals", "a") as file:
+        print(said.count("holds the job"), file=file)
+    print("{}", flush=True)
+"#;
+
+#[test]
+fn a_program_of_a_pool_cannot_lose_the_job_that_it_puts_again() {
+    let server = serve();
+    command(&server, "queue declare jobs").well();
+    let program = env!("CARGO_BIN_EXE_ringway");
+    let arguments = ["-n", "2", "--", "python3", "tasks.py", program, &server.address];
+    let pool = Pool::start(&server, PUTS_AGAIN, &arguments);
+    for name in ["id", "dedup-id"] {
+        command(&server, &format!("queue put jobs {name} --{name} {name}")).well();
+    }
+    wait("both have run", || pool.lines("refusals").len() == 2);
+    assert_eq!(pool.lines("refusals"), ["2", "2"]);
+}
+
+#[test]
 fn ids_and_producers_count_for_each_user_and_tenant() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("users.toml");

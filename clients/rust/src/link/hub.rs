@@ -19,6 +19,7 @@ use super::{Deadline, Link, exchange};
 use crate::address::resolve_url;
 use crate::batch::Batch;
 use crate::error::{Error, Loss};
+use crate::held::Holdings;
 use crate::options::Options;
 use crate::random;
 use crate::requests::{Batcher, Directory, ReplyQueues, Spreading};
@@ -87,6 +88,7 @@ pub(crate) struct Hub<L: Link> {
     /// The queues that the client opened or declared.
     pub directory: Directory,
     pub spreading: Spreading,
+    pub holdings: Holdings,
     /// Notified when a subscription begins.
     pub subscribed: Event,
     /// The client's senders, to be flushed when it is closed.
@@ -128,6 +130,7 @@ impl<L: Link> Hub<L> {
             reply_queues: Mutex::default(),
             directory: Directory::default(),
             spreading: Spreading::default(),
+            holdings: Holdings::default(),
             subscribed: Event::new(),
             senders: Mutex::default(),
             moves: Mutex::default(),

@@ -125,7 +125,9 @@ impl<J: Delivered> Source<J> {
         self.news.send(News::Credit(self.number, messages));
         let (bytes, lease) = (self.bytes(), Duration::from_millis(self.kind.lease_ms().into()));
         let options = SubscribeOptions { group, messages, bytes, lease, ..Default::default() };
-        Ok((self.client.subscribe(queue, &options).await?, messages))
+        let mut subscription = self.client.subscribe(queue, &options).await?;
+        subscription.inner.is_of_pool = true;
+        Ok((subscription, messages))
     }
 
     async fn credit_changes(&mut self) {

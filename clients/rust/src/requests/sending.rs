@@ -10,6 +10,7 @@
 //! ```
 //! A thread or task of its own waits for the replies.
 
+use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use event_listener::Event;
@@ -123,7 +124,10 @@ impl<L: Link> Batcher<L> {
 
     /// Sends the messages that wait.
     fn send_gathered(&self, state: &mut State<L>) {
-        let batch = std::mem::replace(&mut state.gathered, self.hub.spare_batch());
+        let mut batch = std::mem::replace(&mut state.gathered, self.hub.spare_batch());
+        if let Ok(Cow::Owned(named)) = self.hub.naming_held(self.queue, &batch) {
+            batch = named;
+        }
         let queue = self.hub.directory.current(self.queue);
         let addressed = self.hub.address(queue, None, &batch);
         let write = |outbox: &mut Outbox, number| match addressed.producer {

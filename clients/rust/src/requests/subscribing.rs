@@ -80,6 +80,8 @@ pub(crate) struct Subscribed<L: Link> {
     pace: Option<Pace>,
     /// Whether a delivery that is dropped returns its unsettled messages.
     gives_back: bool,
+    /// Whether it is that of a pool, in which each handler holds only its own job.
+    pub is_of_pool: bool,
 }
 
 /// The relation of a subscription to a connection.
@@ -118,7 +120,8 @@ impl<L: Link> Subscribed<L> {
         };
         hub.learn_parts(hub.directory.current(queue)).await;
         let (hub, home) = (Arc::clone(hub), Attachment::Detached);
-        let mut subscribed = Self { hub, subscribe, home, restored: 0, pace, gives_back };
+        let mut subscribed =
+            Self { hub, subscribe, home, restored: 0, pace, gives_back, is_of_pool: false };
         let deadline = subscribed.hub.deadline();
         match subscribed.attach(deadline.at).await? {
             true => {
@@ -264,6 +267,9 @@ impl<L: Link> Subscribed<L> {
             link.nudge();
         }
         let unsettled = self.pace.as_mut().map(|pace| pace.hand_out(taken.count()));
+        if !self.is_of_pool {
+            self.hub.note_held(&mut taken);
+        }
         let home = self.gives_back.then(|| Arc::clone(&self.hub));
         taken.track(home.map(|hub| hub as _), unsettled);
         Ok(taken)

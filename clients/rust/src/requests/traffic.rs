@@ -1,11 +1,12 @@
 //! Puts and takes.
 
+use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use ringway_protocol::frame::Kind;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::request::{Producer, Take};
-use ringway_protocol::{Code, GroupId, QueueId, Reply, Request};
+use ringway_protocol::{Code, GroupId, LeaseId, QueueId, Reply, Request};
 
 use super::spreading::{Addressed, PRODUCER_PUT_BYTES};
 use super::{milliseconds, route};
@@ -129,6 +130,23 @@ client_methods! {
 }
 
 impl<L: Link> Hub<L> {
+    /// Notes that the program holds the messages of a delivery until it drops that.
+    pub(super) fn note_held(&self, taken: &mut Taken) {
+        if taken.has_ids && taken.lease != LeaseId::NONE {
+            let name = self.directory.name_of(taken.queue);
+            taken.held_in = name.map(|name| self.holdings.add(taken, &name));
+        }
+    }
+
+    /// Returns a batch for a queue whose messages name the held ones that they may repeat.
+    pub(super) fn naming_held<'a>(
+        &self,
+        queue: QueueId,
+        batch: &'a Batch,
+    ) -> Result<Cow<'a, Batch>, Error> {
+        self.holdings.name_in(batch, |held_in| held_in == self.directory.current(queue))
+    }
+
     /// The deadline of a put, which a full queue may hold.
     pub(super) fn put_deadline(&self) -> Deadline {
         Deadline::after(self.options.reply_timeout.saturating_add(self.options.held_timeout))
@@ -143,6 +161,7 @@ impl<L: Link> Hub<L> {
         batch: &Batch,
         deadline: Deadline,
     ) -> Result<Placed, Error> {
+        let batch = &*self.naming_held(queue, batch)?;
         check_batch(batch, producer)?;
         self.check_window(queue, producer, deadline).await?;
         let addressed = self.address(self.directory.current(queue), producer, batch);
@@ -268,6 +287,7 @@ impl<L: Link> Hub<L> {
             match taken.fill(queue, reply) {
                 Ok(before) => {
                     link.shared().mux().recycle(before);
+                    self.note_held(taken);
                     if let Some(first) = taken.message(0) {
                         self.spreading.note_taken(queue, part, first.sequence);
                     }

@@ -1,6 +1,5 @@
 //! [`Work`]: runs a handler for each job of a queue, in this process.
 
-pub(crate) mod held;
 mod job;
 mod supervisor;
 
@@ -12,11 +11,11 @@ use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
 
-use self::held::HELD;
 pub use self::job::{FailedJob, Failure, IntoResult, Running};
 use self::supervisor::Supervisor;
 use crate::blocking::now;
 use crate::error::{Error, invalid};
+use crate::held::{self, HELD};
 use crate::link::Link;
 use crate::link::state::ClientState;
 use crate::pool::Finder;
@@ -51,8 +50,8 @@ impl crate::tokio::Queue {
         R: IntoResult,
     {
         let queue = self.named.name().to_owned();
-        let handler = move |job| {
-            let held = held::name_of(&job, &queue);
+        let handler = move |job: Running| {
+            let held = held::value(job.sequence, &queue);
             let answer = HELD.scope(held.clone(), HELD.sync_scope(held, || handler(job)));
             Box::pin(async move { answer.await.map(R::into_result) }) as _
         };
@@ -79,8 +78,8 @@ impl crate::Queue {
         handler: impl Fn(Running) -> Result<R, Failure> + Send + Sync + 'static,
     ) -> Work {
         let queue = self.named.name().to_owned();
-        let handler = Arc::new(move |job| {
-            HELD.sync_scope(held::name_of(&job, &queue), || handler(job)).map(R::into_result)
+        let handler = Arc::new(move |job: Running| {
+            HELD.sync_scope(held::value(job.sequence, &queue), || handler(job)).map(R::into_result)
         });
         let in_thread = move |job| {
             let handler = Arc::clone(&handler);

@@ -7,6 +7,7 @@ little.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import NamedTuple
@@ -25,6 +26,20 @@ in_context: ContextVar[Holder | None] = ContextVar("held", default=None)
 """The job of a handler of ``work()``, or the message of a loop of ``consume()``."""
 in_process: list[Holder] = []
 """The job of a worker process. It also counts for the threads that the job starts."""
+
+
+def _in_file(path: str) -> Held | None:
+    """The job of a program under ``ringway work``. The file is empty before one with an id."""
+    try:
+        with open(path, encoding="utf-8") as file:
+            sequence, queue = file.read().split(" ", 1)
+        return Held(queue, int(sequence))
+    except (OSError, ValueError):
+        return None
+
+
+if _FILE := os.environ.get("RINGWAY_HOLDS_FILE", ""):
+    in_process.append(lambda: _in_file(_FILE))
 
 
 def by_caller() -> list[Held]:
