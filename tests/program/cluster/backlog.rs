@@ -236,7 +236,7 @@ fn a_disk_that_fills_up_shows_over_https_too() {
 #[test]
 fn a_disk_that_fills_up_by_a_split_is_named_before_it_begins() {
     let mut cluster = Cluster::of(2, &[]);
-    cluster.start_on_small_disk(2);
+    cluster.start_on_disk(2, 24);
     cluster.ask(2, &format!("join {}", cluster.ip(0))).well();
     let refused = cluster.ask(0, "split 64");
     let why = refused.one_line(1);
@@ -258,7 +258,7 @@ fn a_disk_that_fills_up_keeps_the_survivors_of_each_file() {
 /// The survivors stay leased while the other messages are consumed.
 fn check_exchange(size: usize, survives: fn(u64) -> bool) {
     let mut cluster = Cluster::of(2, &[]);
-    cluster.start_on_small_disk(2);
+    cluster.start_on_disk(2, 24);
     cluster.ask(2, &format!("join {}", cluster.ip(0))).well();
     let (client, batch) = (cluster.client(), vec![vec![7; size]; (512 << 10) / size]);
     let [old, new] = [("old", 56), ("new", 12)].map(|(name, puts)| {
@@ -328,7 +328,7 @@ fn check_full_follower(has_tls: bool) {
         let later = snapshot.files().iter().filter(|file| file.is_read);
         later.map(|file| file.end).sum::<u64>() < 5 * LOG_BYTES + (64 << 10)
     });
-    cluster.start_on_small_disk(2);
+    cluster.start_on_disk(2, 24);
     let member = || {
         let status: Value =
             serde_json::from_str(&cluster.ask(0, &format!("ls --json{secure}")).stdout).ok()?;

@@ -96,11 +96,12 @@ impl Cluster {
         self.start_with(host, Server::start);
     }
 
-    /// Starts a host on a disk of 24 MiB. This needs namespaces.
-    pub fn start_on_small_disk(&mut self, host: usize) {
-        let line = r#"mkdir "$0" && mount -t tmpfs -o size=24m tmpfs "$0" && exec "$@""#;
+    /// Starts a host on a disk of so many MiB. This needs namespaces.
+    pub fn start_on_disk(&mut self, host: usize, mib: u32) {
+        let line =
+            format!(r#"mkdir "$0" && mount -t tmpfs -o size={mib}m tmpfs "$0" && exec "$@""#);
         let mut small = without_settings(Command::new("unshare"));
-        small.args(["--map-root-user", "--mount", "sh", "-c", line, &self.data(host)]);
+        small.args(["--map-root-user", "--mount", "sh", "-c", &line, &self.data(host)]);
         small.arg(env!("CARGO_BIN_EXE_ringway"));
         self.start_with(host, |flags| Server::start_as(small, flags));
     }

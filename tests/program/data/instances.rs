@@ -180,17 +180,23 @@ fn a_disk_that_fills_up_with_long_results_lets_their_instances_end() {
 
 #[ignore = "needs namespaces"]
 #[test]
-fn a_disk_that_fills_up_on_both_followers_lets_the_instances_end() {
+fn a_disk_that_fills_up_on_both_followers_lets_instances_end() {
     let (mut cluster, mut worker) = (Cluster::of(1, &["--memory=512MiB"]), Worker::new(0));
     for host in [1, 2] {
-        cluster.start_on_small_disk(host);
+        cluster.start_on_disk(host, 96);
         cluster.ask(host, &format!("join {}", cluster.ip(0))).well();
     }
     let leader = cluster.server(0);
     worker.memory_kib_max = u64::MAX;
-    start(&leader.client(), &chain(&["a", "b", "c"]), 400);
-    worker.come_late(leader, &["a", "b"]);
-    worker.drain(leader, &["a", "b", "c"]);
+    let client = leader.client();
+    start(&client, &chain(&["a", "b", "c"]), 1_000);
+    worker.come_late(leader, &["a"]);
+    assert!(worker.ran.len() < 800, "no checkpoint of more results would fit twice");
+    while running(&client) > 880 {
+        within("a step is ready", PATIENCE, || {
+            ["a", "b", "c"].iter().any(|queue| worker.work(leader, &client, queue, 0))
+        });
+    }
 }
 
 /// An operator moves first steps away, and retries their instances. The moved ones cannot be

@@ -123,7 +123,7 @@ for job in map(json.loads, sys.stdin):
     said = subprocess.run(put, capture_output=True, text=True).stderr
     try:
         options = {name.replace("-", "_"): name}
-        ringway.Client(address).queue("jobs").put(name, **options)
+        ringway.connect(address).open("jobs").put(name, **options)
     except ringway.Conflict as error:
         said += str(error)
     with open("refusals", "a") as file:
