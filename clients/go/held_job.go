@@ -24,7 +24,7 @@ type heldJob struct {
 // heldInContext is the key of the [heldJob] in the context of a handler.
 type heldInContext struct{}
 
-// heldInFile returns the job of a program under `ringway work`, if that has had one with an id.
+// heldInFile returns the job of a program under `ringway work`, if this is one.
 func heldInFile() []heldJob {
 	path := os.Getenv("RINGWAY_HOLDS_FILE")
 	if path == "" {

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from pools import PATIENCE, Pool
-from server import Proxy
+from server import PROGRAM, Proxy, until
 
 import ringway
 from ringway import Client, Conflict, NewMessage, PublishIncomplete, Queue
@@ -57,6 +57,59 @@ def check(client: Client, name: str) -> None:
     client.open(f"{name}-next").put_many([OWN])
     assert client.publish(f"{name}.eu", OWN).stored == 1
     assert jobs.stat()["puts"] == 1
+
+
+def test_a_handler_of_a_group(other: Client, jobs: Queue) -> None:
+    stop, outcomes, again = threading.Event(), [], NewMessage("job", dedup_id="own")
+
+    def handle(_: ringway.Job) -> None:
+        stop.set()
+        with pytest.raises(Conflict) as refusal:
+            other.open(jobs.name).put_many([again])
+        outcomes.append(refusal)
+
+    jobs.purge()
+    group = jobs.group("audit")
+    jobs.put_many([again])
+    group.work(handle, attempts=1, stop=stop, drain=600)
+    assert outcomes
+
+
+@pytest.mark.parametrize("id", ["id", "dedup_id"])
+def test_a_job_may_repeat_another_one_of_its_worker(client: Client, name: str, id: str) -> None:
+    jobs, stop, both = client.declare(name, lease=600), threading.Event(), threading.Barrier(2)
+    first, second = (NewMessage(it, **{id: it}) for it in "ab")
+    jobs.put_many([first, second])
+    for _ in jobs.consume(prefetch=2):
+        assert jobs.put_many([second]).duplicate
+        break
+    repeated = []
+
+    def handle(job: ringway.Job) -> None:
+        both.wait(PATIENCE)
+        try:
+            repeated.append(jobs.put_many([first if job.payload == b"b" else second]).duplicate)
+        finally:
+            both.wait(PATIENCE)
+            stop.set()
+
+    jobs.work(handle, concurrency=2, stop=stop, drain=600)
+    assert repeated == [True, True]
+
+
+def test_a_job_that_was_redriven(client: Client, other: Client, name: str) -> None:
+    jobs, again = client.declare(name, lease=600), NewMessage("job", dedup_id="own")
+    jobs.put_many([NewMessage("other", dedup_id="other"), again])
+    jobs.take()[0].ack()
+    jobs.take()[0].reject()
+    until(lambda: (jobs.redrive(), jobs.stat()["ready"])[1] == 1)
+    for message in jobs.consume():
+        for queue in (jobs, other.open(name)):
+            with pytest.raises(Conflict, match="holds the job"):
+                queue.put_many([again])
+            assert queue.put("other", dedup_id="other").duplicate
+        message.ack()
+        break
 
 
 def test_a_handler_in_a_thread(client: Client, other: Client, jobs: Queue) -> None:
@@ -156,7 +209,7 @@ def test_a_deduplication_id(
 
 
 PROGRAM_THAT_REPEATS = """
-import os, ringway
+import os, ringway, subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 def outcome(call, *values):
@@ -173,6 +226,9 @@ def handle(job):
         with ThreadPoolExecutor() as threads:
             in_thread = threads.submit(outcome, put, own).result()
         relayed = outcome(elsewhere.declare(name).put_many, own)
+        flag = "--" + os.environ["ID"].replace("_", "-")
+        words = [os.environ["PROGRAM"], "queue", "put", name, name, flag, "own"]
+        assert "holds the job" in subprocess.run(words, capture_output=True, text=True).stderr
         return f"{outcome(put, own)} {in_thread} {outcome(client.publish, name, own)} {relayed}"
 """
 
@@ -185,7 +241,7 @@ def test_a_worker_process(
     pool.queue.alter(track=600)
     pool.queue.bind(name)
     pool.queue.put_many([NewMessage(name, id="own", dedup_id="own" if id != "id" else None)])
-    pool.start(PROGRAM_THAT_REPEATS, ELSEWHERE=address, ID=id)
+    pool.start(PROGRAM_THAT_REPEATS, ELSEWHERE=address, ID=id, PROGRAM=PROGRAM)
     try:
         assert pool.queue.job("own").result(PATIENCE) == b"Refused Refused Refused Placed"
     finally:

@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-/// That file of one process. It is empty until the first job with an id.
+/// That file of one process. It is empty until the first job.
 #[derive(Debug)]
 pub struct HeldFile {
     file: File,

@@ -19,15 +19,11 @@ pub struct Job {
     pub claim: Claim,
     /// The job as a worker gets it.
     pub line: Arc<[u8]>,
-    /// Whether a put can repeat it.
-    pub is_repeatable: bool,
 }
 
 impl Delivered for Job {
     fn new(claim: Claim, message: &Message<'_>, _: &[u8]) -> Self {
-        let line = line(claim.number, message, message.record.payload).into();
-        let id = message.record.own_id().or(message.record.deduplication_id());
-        Self { line, claim, is_repeatable: id.is_some() }
+        Self { line: line(claim.number, message, message.record.payload).into(), claim }
     }
 }
 

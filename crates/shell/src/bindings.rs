@@ -144,7 +144,7 @@ pub fn publish(session: &mut Session, arguments: &PublishArguments) -> Outcome {
     };
     let remedy = match matched {
         0 => "bind one with `ringway queue bind`, or add --allow-unheard",
-        _ => "the others are full or paused, or know an id with another message",
+        _ => "the others are full or paused, or know an id with another message or as your job",
     };
     if refused > 0 && !arguments.allow_partial || stored == 0 && !arguments.allow_unheard {
         session.json.then(|| session.document(&document)).transpose()?;

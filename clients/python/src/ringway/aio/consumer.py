@@ -48,8 +48,7 @@ class Consumer:
             raise StopAsyncIteration
         if self._is_loop:
             self._current.intake = ref(self._intake)
-        if self._current.ids:
-            held.in_context.set(partial(_held, ref(self._current)))
+        held.in_context.set(partial(_held, ref(self._current)))
         return self._current
 
     async def __aenter__(self) -> Consumer:

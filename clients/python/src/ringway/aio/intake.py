@@ -254,6 +254,8 @@ class Intake:
 
 
 def _keep(engine: Engine, messages: list[Message]) -> list[Message]:
+    for message in messages:
+        message.is_ahead = True
     if messages:
         engine.fetched.add(messages[0].lease)
         engine.keep(messages[0].lease)

@@ -88,6 +88,7 @@ class Message:
         "deliveries",
         "ids",
         "intake",
+        "is_ahead",
         "is_blocked",
         "lease",
         "sequence",
@@ -109,6 +110,8 @@ class Message:
         """Whether a Raft group without a majority has refused its result."""
         self.intake: ref[Intake] | None = None
         """That of the ``for`` loop which has handed it out."""
+        self.is_ahead = False
+        """Whether a loop has fetched it, and has not handed it out yet."""
         self.ids = self._record.ids() if self._record.headers or self._record.dedup_id else []
         """The ids by which a put can repeat it."""
         if self.ids:
@@ -374,7 +377,8 @@ class Message:
 
     def held(self) -> Held | None:
         """Its place, if the program may still settle it."""
-        return Held(self._queue, self.sequence) if self.lease.may_hold(self._position) else None
+        is_held = not self.is_ahead and self.lease.may_hold(self._position)
+        return Held(self._queue, self.sequence) if is_held else None
 
     def ack_later(self, errors: deque[Exception]) -> None:
         """Acknowledges it without waiting. A failure is logged, and added to ``errors``."""
@@ -394,6 +398,7 @@ class Message:
     def claim(self) -> bool:
         """Reserves a message that was fetched in advance for the program. Returns False if it is
         lost, or the client has returned it."""
+        self.is_ahead = False
         return not self.lost and self.lease.claim(self._position)
 
     def renew_lease(self) -> None:

@@ -122,10 +122,11 @@ class Source:
         if delivery.messages:
             self._part = part_to_take_from(self._part, delivery.messages[0].sequence)
         carrier, numbered = self._carrier.pinned(), enumerate(delivery.messages)
-        name = self._queue_name()
+        name = self.queue_name()
         return [Message(carrier, name, lease, at, delivered) for at, delivered in numbered]
 
-    def _queue_name(self) -> str:
+    def queue_name(self) -> str:
+        """The name of its queue, also if it is a group."""
         return self.name
 
     def consume(

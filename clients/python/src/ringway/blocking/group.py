@@ -93,7 +93,8 @@ class Group(Source):
         if self.name == "default":  # Each new queue has this group, which would keep all messages.
             self._queue.remember("deleted group", self.name, _delete_default)
 
-    def _queue_name(self) -> str:
+    def queue_name(self) -> str:
+        """The name of its queue."""
         return self._queue.name
 
     def ask(self, make: Callable[[int], Request[T]], timeout: Timeout = None) -> T:

@@ -53,7 +53,7 @@ class Working:
         self, source: Source, carrier: Carrier, handle: Handler, settings: Settings
     ) -> None:
         self._source, self._carrier, self._settings = source, carrier, settings
-        self._pool = Pool(carrier.engine, self._tell, source.name, handle, settings)
+        self._pool = Pool(carrier.engine, self._tell, source.queue_name(), handle, settings)
 
     def run(self) -> None:
         """Works until the pool has drained. A cancellation drains it too, and a second ends it."""

@@ -7,10 +7,13 @@ little.
 
 from __future__ import annotations
 
+import mmap
 import os
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import NamedTuple
+
+_VARIABLE = "RINGWAY_HOLDS_FILE"
 
 
 class Held(NamedTuple):
@@ -29,7 +32,7 @@ in_process: list[Holder] = []
 
 
 def _in_file(path: str) -> Held | None:
-    """The job of a program under ``ringway work``. The file is empty before one with an id."""
+    """The job of a program under ``ringway work``. The file is empty before the first."""
     try:
         with open(path, encoding="utf-8") as file:
             sequence, queue = file.read().split(" ", 1)
@@ -38,8 +41,21 @@ def _in_file(path: str) -> Held | None:
         return None
 
 
-if _FILE := os.environ.get("RINGWAY_HOLDS_FILE", ""):
+if _FILE := os.environ.get(_VARIABLE, ""):
     in_process.append(lambda: _in_file(_FILE))
+
+
+class HeldFile:
+    """Such a file for the programs that a Python worker starts."""
+
+    def __init__(self, queue: str) -> None:
+        file = os.memfd_create("holds")
+        self._value = mmap.mmap(file, os.write(file, f"{0:020} {queue}".encode()))
+        os.environ[_VARIABLE] = f"/proc/{os.getpid()}/fd/{file}"
+
+    def name(self, sequence: str) -> None:
+        """Names the next job."""
+        self._value[:20] = sequence.zfill(20).encode()
 
 
 def by_caller() -> list[Held]:

@@ -1,7 +1,7 @@
 //! Finds the messages that the sender of a put works on. A put that repeats one of them would be
 //! lost when that message ends, so it is refused.
 //!
-//! The sender holds what its connection has leased, and what it names in the header [`HOLDS`].
+//! The sender holds what it names in the header [`HOLDS`], and else what its connection has leased.
 
 use std::collections::BTreeSet;
 
@@ -39,26 +39,55 @@ fn scoped_id<'a>(record: &Record<'a>) -> ScopedId<'a> {
     [record.deduplication_id(), record.tenant(), record.header(SENDER)]
 }
 
+/// A payload, and the length of a long one.
+type Payload<'a> = (&'a [u8], Option<u64>);
+
+fn payload<'a>(record: &Record<'a>) -> Payload<'a> {
+    (record.payload, record.blob().map(|(_, length)| length))
+}
+
+/// What identifies held messages that have got new sequences.
+#[derive(Debug, Default)]
+struct Traces<'a> {
+    /// For those that were scheduled: their ids if the records are in memory, and else their
+    /// earlier sequences.
+    ids: BTreeSet<ScopedId<'a>>,
+    sequences: BTreeSet<u64>,
+    /// For those that were redriven or moved, which has taken their deduplication ids.
+    payloads: BTreeSet<Payload<'a>>,
+}
+
+impl Traces<'_> {
+    /// Returns true if a record repeats one of them, although it was stored under this sequence.
+    fn lead_to(&self, record: &Record<'_>, sequence: u64) -> bool {
+        priority_of(sequence) == SCHEDULED
+            && (self.ids.contains(&scoped_id(record)) || self.sequences.contains(&sequence))
+            || self.payloads.contains(&payload(record))
+    }
+}
+
 impl Holdings {
     pub fn contains(&self, sequence: u64) -> bool {
         let before = self.pieces.partition_point(|piece| piece.sequence <= sequence);
         before > 0 && sequence < self.ends[before - 1]
     }
 
-    /// Returns what identifies the messages that were scheduled, since these have got new
-    /// sequences: their ids if the records are in memory, and else their earlier sequences.
-    fn former<'a>(&self, segments: &'a Segments) -> (BTreeSet<ScopedId<'a>>, BTreeSet<u64>) {
-        let (mut ids, mut sequences) = (BTreeSet::new(), BTreeSet::new());
+    fn traces<'a>(&self, segments: &'a Segments) -> Traces<'a> {
+        let mut traces = Traces::default();
         for mut rest in self.pieces.iter().copied() {
             while rest.count > 0 {
                 let next = rest.sequence + 1;
                 let one = segments.split(&mut rest, next);
-                let segment = &segments[one.segment];
-                ids.insert(scoped_id(&segments.traits_of(&one)));
-                sequences.insert(segment.origin_of(segment.index(one.sequence)).0);
+                let (segment, record) = (&segments[one.segment], segments.traits_of(&one));
+                traces.sequences.insert(segment.origin_of(segment.index(one.sequence)).0);
+                if record.deduplication_id().is_some() {
+                    traces.ids.insert(scoped_id(&record));
+                } else if !segment.is_cold() {
+                    traces.payloads.insert(payload(&record));
+                }
             }
         }
-        (ids, sequences)
+        traces
     }
 }
 
@@ -66,7 +95,6 @@ impl Store {
     /// Returns the messages of its queue that the sender of a put holds.
     pub(crate) fn holdings(&self, put: &Put<'_>, putter: Option<Consumer>) -> Holdings {
         let queue = self.catalog.at(put.queue.slot() as u32);
-        let putter = putter.filter(|it| self.leases.consumers.has_leases(*it));
         let mut named = BTreeSet::new();
         if put.records.tags().meets(Tags::PUT_OPTION) {
             let headers = put.records.iter().flat_map(|record| record.headers());
@@ -75,6 +103,8 @@ impl Store {
                 sequence.parse::<u64>().ok().filter(|_| name == queue.name.as_str())
             }));
         }
+        // The handlers of a pool share a connection, and may repeat each other's jobs.
+        let putter = putter.filter(|it| named.is_empty() && self.leases.consumers.has_leases(*it));
         let groups = queue.groups.iter().filter(|_| putter.is_some() || !named.is_empty());
         let mut pieces = Vec::new();
         for lease in groups.flat_map(|(_, group)| self.leases.of_group(group.leases)) {
@@ -101,19 +131,17 @@ impl Store {
             return Ok(());
         }
         let queue = self.catalog.at(put.queue.slot() as u32);
-        let (held, mut former) = (self.holdings(put, scratch.putter), None);
+        let (held, mut traces) = (self.holdings(put, scratch.putter), None);
         if held.pieces.is_empty() {
             return Ok(());
         }
         for (record, placement) in put.records.iter().zip(&scratch.placements) {
             let Placement::Known(sequence) = *placement else { continue };
-            let is_held = if priority_of(sequence) == SCHEDULED {
-                let (ids, sequences) = former.get_or_insert_with(|| held.former(&self.segments));
-                ids.contains(&scoped_id(&record)) || sequences.contains(&sequence)
-            } else {
-                held.contains(sequence)
-            };
-            if is_held && !keeps_earlier(&record) && !queue.follows_amazon(&record) {
+            if keeps_earlier(&record) || queue.follows_amazon(&record) {
+                continue;
+            }
+            let traces = traces.get_or_insert_with(|| held.traces(&self.segments));
+            if held.contains(sequence) || traces.lead_to(&record, sequence) {
                 return Err(HELD);
             }
         }
