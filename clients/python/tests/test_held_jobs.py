@@ -78,7 +78,9 @@ def test_a_handler_of_a_group(other: Client, jobs: Queue) -> None:
 @pytest.mark.parametrize("id", ["id", "dedup_id"])
 def test_a_job_may_repeat_another_one_of_its_worker(client: Client, name: str, id: str) -> None:
     jobs, stop, both = client.declare(name, lease=600), threading.Event(), threading.Barrier(2)
-    first, second = (NewMessage(it, **{id: it}) for it in "ab")
+    first, second = (
+        NewMessage(it, id=it) if id == "id" else NewMessage(it, dedup_id=it) for it in "ab"
+    )
     jobs.put_many([first, second])
     for _ in jobs.consume(prefetch=2):
         assert jobs.put_many([second]).duplicate
