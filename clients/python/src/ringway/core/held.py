@@ -48,8 +48,7 @@ if _FILE := os.environ.get(_VARIABLE, ""):
 class HeldFile:
     """Such a file for the programs that a Python worker starts."""
 
-    def __init__(self, queue: str) -> None:
-        file = os.memfd_create("holds")
+    def __init__(self, file: int, queue: str) -> None:
         self._value = mmap.mmap(file, os.write(file, f"{0:020} {queue}".encode()))
         os.environ[_VARIABLE] = f"/proc/{os.getpid()}/fd/{file}"
 

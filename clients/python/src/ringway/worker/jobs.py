@@ -51,7 +51,7 @@ class Worker:
         self._pool_is_current = pool_is_current
         self._queue = queue
         """The name of the queue. A pool that gives none cannot postpone jobs."""
-        self._held = held.HeldFile(queue or "")
+        self._held = held.HeldFile(nameless_file(), queue) if queue else None
         self._loop: Loop | None = None
         self._sending = RLock()  # a signal handler may report progress
         self._current: int | None = None
@@ -111,7 +111,8 @@ class Worker:
         try:
             try:
                 held.in_process[:] = [lambda: held.Held(self._queue or "", job.sequence)]
-                self._held.name(fields["sequence"])
+                if self._held:
+                    self._held.name(fields["sequence"])
                 signals.cancel = self._cancel
                 if databases.DJANGO in sys.modules:
                     databases.before_job(self._await)
