@@ -81,6 +81,13 @@ impl Worker {
         true
     }
 
+    /// Waits for a step of the queues `a`, `b` and `c`, and does it.
+    fn do_next(&mut self, server: &Server, client: &Client) {
+        within("a step is ready", PATIENCE, || {
+            ["a", "b", "c"].iter().any(|queue| self.work(server, client, queue, 0))
+        });
+    }
+
     /// Serves one queue after the other, for as long as each has steps.
     fn come_late(&mut self, server: &Server, queues: &[&str]) {
         let client = server.client();
@@ -193,9 +200,7 @@ fn a_disk_that_fills_up_on_both_followers_lets_instances_end() {
     worker.come_late(leader, &["a"]);
     assert!(worker.ran.len() < 800, "no checkpoint of more results would fit twice");
     while running(&client) > 880 {
-        within("a step is ready", PATIENCE, || {
-            ["a", "b", "c"].iter().any(|queue| worker.work(leader, &client, queue, 0))
-        });
+        worker.do_next(leader, &client);
     }
 }
 
@@ -245,9 +250,7 @@ fn end_instances_of_many_workflows(server: &Server, workflows: usize, instances:
     }
     worker.come_late(server, &["a", "b"]);
     while worker.ran.len() < 3 * workflows * instances {
-        within("a step is ready", PATIENCE, || {
-            ["a", "b", "c"].iter().any(|queue| worker.work(server, &client, queue, 0))
-        });
+        worker.do_next(server, &client);
     }
 }
 
@@ -275,9 +278,7 @@ fn children_that_wait_for_room_do_not_keep_their_parents_from_leading() {
     }
     worker.come_late(&server, &["a"]);
     while worker.ran.len() < 4 * 800 {
-        within("a step is ready", PATIENCE, || {
-            ["a", "b", "c"].iter().any(|queue| worker.work(&server, &client, queue, 0))
-        });
+        worker.do_next(&server, &client);
     }
 }
 
