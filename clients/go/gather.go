@@ -60,7 +60,7 @@ type batchKind struct{ choosesPart, isKnownByID bool }
 
 // gather puts a message together with those of other callers.
 func (q *Queue) gather(ctx context.Context, m *Message) (Receipt, error) {
-	m = q.client.held.nameIn(ctx, m, q.name)
+	m = q.client.held.nameIn(ctx, m)
 	if err := m.check(); err != nil {
 		return Receipt{}, err
 	}

@@ -158,7 +158,7 @@ func (c *Client) Publish(ctx context.Context, name string, messages ...Message) 
 	}
 	var batch records
 	for i := range messages {
-		if err := batch.add(c.held.nameIn(ctx, &messages[i], ""), blob{}); err != nil {
+		if err := batch.add(c.held.nameIn(ctx, &messages[i]), blob{}); err != nil {
 			return Published{}, aboutMessage(err, i, messages)
 		}
 	}

@@ -2,10 +2,9 @@ package ringway
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 
 	"ringway/internal/wire"
@@ -14,29 +13,26 @@ import (
 // heldJob is a message that the program works on. A put that repeats it would be lost when the job
 // ends. The server refuses that on any connection, if the put names the held message in a header.
 type heldJob struct {
-	queue    string
-	sequence uint64
+	identity
 	// ledger and index name the message of a delivery. The job of a handler has no ledger.
 	ledger *ledger
 	index  int
 }
 
+// formerDedupIDBytes is how much of its deduplication id a message keeps when it dies or moves.
+const formerDedupIDBytes = 1000
+
 // heldInContext is the key of the [heldJob] in the context of a handler.
 type heldInContext struct{}
 
-// heldInFile returns the job of a program under `ringway work`, if this is one.
-func heldInFile() []heldJob {
-	path := os.Getenv("RINGWAY_HOLDS_FILE")
-	if path == "" {
-		return nil
+// heldInFile returns the header's value for the job of a program under `ringway work`, or none.
+func heldInFile() []string {
+	if path := os.Getenv("RINGWAY_HOLDS_FILE"); path != "" {
+		if value, _ := os.ReadFile(path); len(value) > 0 {
+			return []string{string(value)}
+		}
 	}
-	value, _ := os.ReadFile(path)
-	number, queue, _ := strings.Cut(string(value), " ")
-	sequence, err := strconv.ParseUint(number, 10, 64)
-	if err != nil {
-		return nil
-	}
-	return []heldJob{{queue: queue, sequence: sequence}}
+	return nil
 }
 
 // heldJobs has the messages with ids in the deliveries that a client has handed out.
@@ -56,7 +52,10 @@ func (r *Record) ids() (ids [2][]byte) {
 	if id, _ := r.lookUp(headerID); len(id) > 0 && id[0] != '@' {
 		ids[0] = id
 	}
-	ids[1] = r.attribute(wire.TagDedupID)
+	if ids[1] = r.attribute(wire.TagDedupID); len(ids[1]) == 0 {
+		ids[1], _ = r.lookUp(headerFormerDedupID)
+	}
+	ids[1] = ids[1][:min(len(ids[1]), formerDedupIDBytes)]
 	return ids
 }
 
@@ -71,7 +70,7 @@ func (h *heldJobs) add(d *Delivery) {
 		m := &d.Messages[index]
 		for _, id := range m.ids() {
 			if len(id) > 0 {
-				h.addJob(string(id), heldJob{d.queue.name, m.Sequence, d.ledger, index})
+				h.addJob(string(id), heldJob{identity{d.queueID, m.Sequence}, d.ledger, index})
 			}
 		}
 	}
@@ -95,12 +94,12 @@ func (h *heldJobs) addJob(id string, job heldJob) {
 func (job heldJob) isOver() bool { return job.ledger != nil && !job.ledger.mayHold(job.index) }
 
 // nameIn returns a message with the headers that name the held messages which it may repeat: the
-// job of the program or the context, and those of the client with its ids. A publish has no queue.
-func (h *heldJobs) nameIn(ctx context.Context, m *Message, queue string) *Message {
+// job of the program or the context, and those of the client with its ids.
+func (h *heldJobs) nameIn(ctx context.Context, m *Message) *Message {
 	if !m.hasJobID && m.traits&hasDedupID == 0 {
 		return m
 	}
-	jobs := heldInFile()
+	var jobs []heldJob
 	if own, _ := ctx.Value(heldInContext{}).(*heldJob); own != nil {
 		jobs = append(jobs, *own)
 	}
@@ -108,13 +107,17 @@ func (h *heldJobs) nameIn(ctx context.Context, m *Message, queue string) *Messag
 	h.mu.Lock()
 	jobs = append(append(jobs, h.byID[string(ids[0])]...), h.byID[string(ids[1])]...)
 	h.mu.Unlock()
-	for _, job := range jobs {
-		if (queue == "" || queue == job.queue) && !job.isOver() {
-			named := *m
-			named.attributes = slices.Clip(m.attributes)
-			named.header(headerHolds, strconv.FormatUint(job.sequence, 10)+" "+job.queue)
-			m = &named
-		}
+	values := heldInFile()
+	for _, job := range slices.DeleteFunc(jobs, heldJob.isOver) {
+		values = append(values, fmt.Sprintf("%d #%d", job.sequence, job.queue))
 	}
-	return m
+	if len(values) == 0 {
+		return m
+	}
+	named := *m
+	named.attributes = slices.Clip(m.attributes)
+	for _, value := range values {
+		named.header(headerHolds, value)
+	}
+	return &named
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -108,6 +109,24 @@ func TestAClientCannotPutTheJobOfItsDelivery(t *testing.T) {
 			equal(t, must(q.Put(ctx, nil, id))(t).Duplicate, true)
 		})
 	}
+}
+
+func TestAClientCannotPutARedrivenJobOfItsDelivery(t *testing.T) {
+	ctx, id := begin(t), ringway.DedupID(strings.Repeat("7", 1024))
+	client := connect(t, shared.Address)
+	q := must(client.Declare(ctx, newName(), ringway.QueueLease(time.Hour)))(t)
+	must(q.Bind(ctx, q.Name()+".>"))(t)
+	put(ctx, t, q, "", id)
+	must(must(q.Take(ctx, 1))(t).Reject(ctx))(t)
+	var d *ringway.Delivery
+	for d == nil || len(d.Messages) == 0 {
+		must(q.Redrive(ctx))(t)
+		d = must(q.Take(ctx, 1))(t)
+	}
+	for _, err := range repeatAll(ctx, client, q.Name(), nil, id) {
+		is(t, err, ringway.ErrConflict)
+	}
+	must(d.Ack(ctx))(t)
 }
 
 func TestTheIDOfAHeldJobIsFreeWhenTheJobHasFinishedInItsOwnGroup(t *testing.T) {

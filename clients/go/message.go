@@ -10,20 +10,21 @@ import (
 
 // The headers that have a meaning for the server.
 const (
-	headerID          = "ringway-id"
-	headerTenant      = "ringway-tenant"
-	headerTask        = "ringway-task"
-	headerSession     = "ringway-session"
-	headerAttempts    = "ringway-attempts"
-	headerTimeout     = "ringway-timeout"
-	headerOnFailure   = "ringway-on-failure"
-	headerReplyTo     = "ringway-reply-to"
-	headerCorrelation = "ringway-correlation"
-	headerParts       = "ringway-parts"
-	headerPart        = "ringway-part"
-	headerKeepEarlier = "ringway-keep-earlier"
-	headerHolds       = "ringway-holds"
-	headerTrailer     = "sqs:trailer"
+	headerID            = "ringway-id"
+	headerTenant        = "ringway-tenant"
+	headerTask          = "ringway-task"
+	headerSession       = "ringway-session"
+	headerAttempts      = "ringway-attempts"
+	headerTimeout       = "ringway-timeout"
+	headerOnFailure     = "ringway-on-failure"
+	headerReplyTo       = "ringway-reply-to"
+	headerCorrelation   = "ringway-correlation"
+	headerParts         = "ringway-parts"
+	headerPart          = "ringway-part"
+	headerKeepEarlier   = "ringway-keep-earlier"
+	headerHolds         = "ringway-holds"
+	headerFormerDedupID = "ringway-former-dedup-id"
+	headerTrailer       = "sqs:trailer"
 )
 
 // Message is a payload with its attributes, for a batch. [NewMessage] creates one with options.

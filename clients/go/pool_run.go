@@ -226,8 +226,7 @@ func (r *run) handle(ctx context.Context) {
 		defer time.AfterFunc(r.timeout+timeoutGrace, r.abandon).Stop()
 	}
 	if r.job.hasIDs() {
-		held := &heldJob{queue: r.pool.queue.name, sequence: r.id.sequence}
-		ctx = context.WithValue(ctx, heldInContext{}, held)
+		ctx = context.WithValue(ctx, heldInContext{}, &heldJob{identity: r.id})
 	}
 	failure := errGoexit
 	defer func() {

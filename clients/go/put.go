@@ -106,7 +106,7 @@ func (q *Queue) PutFrom(
 	var batch records
 	long, err := q.upload(ctx, payload, length)
 	if err == nil {
-		err = batch.add(q.client.held.nameIn(ctx, &m, q.name), long)
+		err = batch.add(q.client.held.nameIn(ctx, &m), long)
 	}
 	if err != nil {
 		return Receipt{}, err
@@ -121,7 +121,7 @@ func (q *Queue) PutFrom(
 // encode appends messages to a batch, and uploads their long payloads.
 func (q *Queue) encode(ctx context.Context, batch *records, messages []Message) (err error) {
 	for i := range messages {
-		m, long := q.client.held.nameIn(ctx, &messages[i], q.name), blob{}
+		m, long := q.client.held.nameIn(ctx, &messages[i]), blob{}
 		if len(m.Payload) > payloadBytesMax && m.check() == nil {
 			for range uploadsMax {
 				long, err = q.upload(ctx, bytes.NewReader(m.Payload), int64(len(m.Payload)))

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -110,6 +112,39 @@ def test_a_job_that_was_redriven(client: Client, other: Client, name: str) -> No
             with pytest.raises(Conflict, match="holds the job"):
                 queue.put_many([again])
             assert queue.put("other", dedup_id="other").duplicate
+        message.ack()
+        break
+
+
+@pytest.mark.parametrize("id", ["0" * 1024, "1" * 1024, "a", "b", "c"], ids=lambda id: id[0])
+@pytest.mark.parametrize("spread", [0, 2])
+def test_a_taken_message_that_was_redriven(client: Client, name: str, spread: int, id: str) -> None:
+    jobs = client.declare(name, lease=600, spread=spread)
+    again = NewMessage("job", dedup_id=id)
+    jobs.bind(name)
+    jobs.put_many([again])
+    jobs.take(wait=PATIENCE)[0].reject()
+    until(lambda: (jobs.redrive(), jobs.stat()["ready"])[1] == 1)
+    [message] = jobs.take(wait=PATIENCE)
+    with pytest.raises(PublishIncomplete):
+        client.publish(name, again)
+    with pytest.raises(Conflict, match="holds the job"):
+        jobs.put_many([again])
+    message.ack()
+    assert jobs.put_many([again]).duplicate
+
+
+def test_a_queue_that_was_renamed(client: Client, other: Client, jobs: Queue) -> None:
+    name, renamed = jobs.name, other.open(jobs.name)
+    for message in jobs.consume():
+        for number in count():
+            with suppress(ringway.RingwayError):  # most names would move the leased message
+                renamed.rename(f"{name}-{number}")
+                break
+        other.declare(name)
+        for queue in (jobs, other.open(f"{name}-{number}")):
+            with pytest.raises(Conflict, match="holds the job"):
+                queue.put_many([OWN])
         message.ack()
         break
 

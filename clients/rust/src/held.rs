@@ -24,9 +24,9 @@ tokio::task_local! {
     pub(crate) static HELD: String;
 }
 
-/// Returns the value of the header for a message of a queue.
-pub(crate) fn value(sequence: u64, queue: &str) -> String {
-    format!("{sequence} {queue}")
+/// Returns the value of the header for a message of a queue or part. All values are equally long.
+pub(crate) fn value(sequence: u64, queue: QueueId) -> String {
+    format!("{sequence:020} #{:020}", queue.0)
 }
 
 /// Returns the value for the job on which this handler or program works.
@@ -49,9 +49,9 @@ pub(crate) struct Holdings {
 
 #[derive(Debug, Default)]
 struct Delivered {
-    /// By the hash of an id and its queue: the sequence, and the name of the queue. The delivery
-    /// owns that name. The server compares the ids, so equal hashes do no harm.
-    messages: BTreeMap<(u64, u64), (u64, Weak<str>)>,
+    /// By the hash of an id and its queue: the sequence, and a token that the delivery owns. The
+    /// server compares the ids, so equal hashes do no harm.
+    messages: BTreeMap<(u64, u64), (u64, Weak<()>)>,
     /// How many have stayed when the others were removed.
     kept: usize,
 }
@@ -61,33 +61,31 @@ impl Holdings {
         self.delivered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn hashes(&self, record: &Record<'_>) -> impl Iterator<Item = u64> {
-        let ids = [record.own_id(), record.deduplication_id()];
-        ids.into_iter().flatten().map(|id| self.hasher.hash_one(id))
+    fn hashes(&self, record: &Record<'_>) -> impl Iterator<Item = u64> + use<> {
+        let ids = [record.own_id(), record.first_deduplication_id()];
+        ids.map(|id| id.map(|id| self.hasher.hash_one(id))).into_iter().flatten()
     }
 
-    /// Notes the messages of a delivery, for as long as the returned name of its queue exists.
-    pub fn add(&self, taken: &Taken, queue: &str) -> Arc<str> {
-        let (name, Delivered { messages, kept }) = (Arc::from(queue), &mut *self.delivered());
+    /// Notes the messages of a delivery, for as long as the returned token exists.
+    pub fn add(&self, taken: &Taken) -> Option<Arc<()>> {
+        let ids = taken.with_offsets().flat_map(|(message, _)| {
+            self.hashes(&message.record).map(move |hash| (hash, message.sequence))
+        });
+        let mut ids = ids.peekable();
+        ids.peek()?;
+        let (token, Delivered { messages, kept }) = (Arc::new(()), &mut *self.delivered());
         if messages.len() > 2 * *kept + ADDED_MIN {
-            messages.retain(|_, (_, name)| name.strong_count() > 0);
+            messages.retain(|_, (_, token)| token.strong_count() > 0);
             *kept = messages.len();
         }
-        for (message, _) in taken.with_offsets() {
-            for hash in self.hashes(&message.record) {
-                messages.insert((hash, taken.queue.0), (message.sequence, Arc::downgrade(&name)));
-            }
+        for (hash, sequence) in ids {
+            messages.insert((hash, taken.queue.0), (sequence, Arc::downgrade(&token)));
         }
-        name
+        Some(token)
     }
 
-    /// Returns a batch in which each message names the held ones with its ids, as far as these are
-    /// in the queue for which `is_target` is true.
-    pub fn name_in<'a>(
-        &self,
-        batch: &'a Batch,
-        is_target: impl Fn(QueueId) -> bool,
-    ) -> Result<Cow<'a, Batch>, Error> {
+    /// Returns a batch in which each message names the held ones with its ids.
+    pub fn name_in<'a>(&self, batch: &'a Batch) -> Result<Cow<'a, Batch>, Error> {
         if !batch.has(Tags::ID | Tags::DEDUPLICATION) || self.delivered().messages.is_empty() {
             return Ok(Cow::Borrowed(batch));
         }
@@ -96,8 +94,8 @@ impl Holdings {
         let values_for = |record: Record<'_>| {
             let with_id = |hash| delivered.messages.range((hash, 0)..=(hash, u64::MAX));
             let held = self.hashes(&record).flat_map(with_id);
-            let held = held.filter(|((_, queue), _)| is_target(QueueId(*queue)));
-            Vec::from_iter(held.filter_map(|(_, it)| Some(value(it.0, &it.1.upgrade()?))))
+            let held = held.filter(|(_, (_, token))| token.strong_count() > 0);
+            Vec::from_iter(held.map(|((_, queue), it)| value(it.0, QueueId(*queue))))
         };
         if records.iter().all(|record| values_for(record).is_empty()) {
             return Ok(Cow::Borrowed(batch));

@@ -36,9 +36,9 @@ pub struct Taken {
     /// Whether a record refers to a blob, and the blobs that were loaded, by index.
     pub(crate) has_blobs: bool,
     pub(crate) blobs: BTreeMap<u32, Vec<u8>>,
-    /// Whether a record has an id, and what keeps it in the [holdings](crate::held) of the client.
-    pub(crate) has_ids: bool,
-    pub(crate) held_in: Option<Arc<str>>,
+    /// Whether a record may have an id, and what keeps it in the client's [holdings](crate::held).
+    pub(crate) may_have_ids: bool,
+    pub(crate) held_in: Option<Arc<()>>,
     tracker: Tracker,
 }
 
@@ -97,7 +97,7 @@ impl Default for Taken {
             count: 0,
             has_blobs: false,
             blobs: BTreeMap::new(),
-            has_ids: false,
+            may_have_ids: false,
             held_in: None,
             tracker: Tracker::default(),
         }
@@ -152,7 +152,7 @@ impl Taken {
     pub(crate) fn fill(&mut self, queue: QueueId, frame: Vec<u8>) -> Result<Vec<u8>, Error> {
         (self.count, self.held_in, self.tracker) = (0, None, Tracker::default());
         self.blobs.clear();
-        let Self { runs, has_blobs, has_ids, .. } = self;
+        let Self { runs, has_blobs, may_have_ids, .. } = self;
         let (lease, times, count, records) = understand(&frame, |reply| {
             let Reply::Delivery(delivery) = reply else { return None };
             runs.clear();
@@ -160,7 +160,7 @@ impl Taken {
             let records = delivery.records.map_or(0, |records| records.as_bytes().len());
             let tags = delivery.records.map_or(Tags::NONE, |it| it.tags());
             *has_blobs = tags.meets(Tags::BLOB);
-            *has_ids = tags.meets(Tags::ID | Tags::DEDUPLICATION);
+            *may_have_ids = tags.meets(Tags::HEADER | Tags::DEDUPLICATION);
             let times = (delivery.lease_ms, delivery.dropped);
             Some((delivery.lease, times, delivery.count(), records))
         })?;

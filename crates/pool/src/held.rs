@@ -8,24 +8,21 @@ use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::FileExt;
 
+use ringway_client::pool::Identity;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 /// That file of one process. It is empty until the first job.
 #[derive(Debug)]
-pub struct HeldFile {
-    file: File,
-    queue: String,
-}
+pub struct HeldFile(File);
 
 impl HeldFile {
-    pub fn new(queue: &str) -> io::Result<Self> {
-        Ok(Self { file: memfd_create("holds", MemfdFlags::CLOEXEC)?.into(), queue: queue.into() })
+    pub fn new() -> io::Result<Self> {
+        Ok(Self(memfd_create("holds", MemfdFlags::CLOEXEC)?.into()))
     }
 
     /// Names the next job. Each value has the same length, so it replaces the last one.
-    pub fn name(&self, sequence: u64) {
-        let value = format!("{sequence:020} {}", self.queue);
-        if let Err(error) = self.file.write_all_at(value.as_bytes(), 0) {
+    pub fn name(&self, job: Identity) {
+        if let Err(error) = self.0.write_all_at(job.holds().as_bytes(), 0) {
             log::warn!("a worker cannot be told which job it holds: {error}");
         }
     }
@@ -33,6 +30,6 @@ impl HeldFile {
 
 impl AsRawFd for HeldFile {
     fn as_raw_fd(&self) -> RawFd {
-        self.file.as_raw_fd()
+        self.0.as_raw_fd()
     }
 }

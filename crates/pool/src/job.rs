@@ -23,7 +23,7 @@ pub struct Job {
 
 impl Delivered for Job {
     fn new(claim: Claim, message: &Message<'_>, _: &[u8]) -> Self {
-        Self { line: line(claim.number, message, message.record.payload).into(), claim }
+        Self { line: line(&claim, message, message.record.payload).into(), claim }
     }
 }
 
@@ -56,6 +56,9 @@ struct Fields<'a> {
     headers: BTreeMap<&'a str, Cow<'a, str>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     headers_base64: BTreeMap<&'a str, String>,
+    /// The value of the header `ringway-holds`, if a put can repeat the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holds: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<&'a str>,
     job: u64,
@@ -73,15 +76,17 @@ struct Fields<'a> {
 }
 
 /// A job as one line of JSON.
-fn line(number: u64, message: &Message<'_>, payload: &[u8]) -> Vec<u8> {
+fn line(claim: &Claim, message: &Message<'_>, payload: &[u8]) -> Vec<u8> {
     let unless_text =
         |bytes: &[u8]| std::str::from_utf8(bytes).is_err().then(|| BASE64_STANDARD.encode(bytes));
     let key = message.record.traits().key;
     let text = std::str::from_utf8(payload).ok().filter(|text| is_plain(text));
+    let own_id = message.record.own_id().or_else(|| message.record.first_deduplication_id());
     let mut fields = Fields {
         deliveries: attempt_of_step(message).unwrap_or(message.deliveries),
+        holds: own_id.map(|_| claim.identity.holds()),
         id: message.id(),
-        job: number,
+        job: claim.number,
         key: key.map(String::from_utf8_lossy),
         key_base64: key.and_then(unless_text),
         payload: text,

@@ -40,7 +40,7 @@ pub enum Work {
     /// The variables let the function connect to the server of the pool.
     Python { target: String, fresh: bool, variables: Vec<(&'static str, OsString)> },
     /// A program with its arguments, for the jobs of a queue.
-    Program { words: Vec<OsString>, queue: String },
+    Program { words: Vec<OsString> },
 }
 
 impl Work {
@@ -107,7 +107,7 @@ impl Launcher {
     pub fn files(&self) -> Vec<PathBuf> {
         let target = match &self.work {
             Work::Python { target, .. } => target,
-            Work::Program { words, .. } => {
+            Work::Program { words } => {
                 return words.iter().filter_map(|word| find(Path::new(word))).collect();
             }
         };
@@ -181,10 +181,10 @@ impl Launcher {
             Work::Python { target, variables, .. } => {
                 (python(target, "--fresh", variables)?, Channels::packets()?)
             }
-            Work::Program { words, queue } => {
+            Work::Program { words } => {
                 let mut command = Command::new(&words[0]);
                 command.args(&words[1..]);
-                command.env(HOLDS_FILE_VARIABLE, path_of(held.insert(HeldFile::new(queue)?)));
+                command.env(HOLDS_FILE_VARIABLE, path_of(held.insert(HeldFile::new()?)));
                 (command, Channels::pipes()?)
             }
         };

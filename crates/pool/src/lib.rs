@@ -277,7 +277,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
                 variables.push((QUEUE_VARIABLE, name.clone().into()));
                 Work::Python { target, fresh: arguments.fresh, variables }
             }
-            None => Work::Program { words: arguments.command, queue: name.clone() },
+            None => Work::Program { words: arguments.command },
         },
         group: arguments.group.clone(),
         deadline: arguments.deadline.map(|deadline| deadline.0),

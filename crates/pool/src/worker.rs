@@ -183,7 +183,7 @@ impl Worker {
         if self.jobs.is_empty() {
             self.process.iter().for_each(|process| process.log.begin_job());
             let held = self.process.iter().flat_map(|process| &process.held);
-            held.for_each(|held| held.name(job.identity.sequence));
+            held.for_each(|held| held.name(job.identity));
         }
         if is_long && !self.jobs.is_empty()
             || !self.process.as_mut().is_some_and(|process| process.input.give(&job.line))

@@ -1,7 +1,7 @@
 //! The headers that have a meaning for requests, answers, sessions and job control.
 
 use crate::code::{Code, Rejection};
-use crate::limits::LABEL_BYTES_MAX;
+use crate::limits::{ATTRIBUTE_VALUE_BYTES_MAX, LABEL_BYTES_MAX};
 use crate::record::{Attribute, Record, Tags};
 
 /// The header that names the queue of the answer.
@@ -49,8 +49,14 @@ pub const CHECKSUM: &str = "ringway-checksum";
 pub const KEEP_EARLIER: &str = "ringway-keep-earlier";
 
 /// The header with which a worker names a message that it holds, as `SEQUENCE QUEUE`, so that its
-/// put is not dropped as a repeat of that message. The server removes it.
+/// put is not dropped as a repeat of that message. `QUEUE` is a name, or `#` and the id of the
+/// queue or part, which survives a rename. The server removes the header.
 pub const HOLDS: &str = "ringway-holds";
+
+/// The header with the deduplication id that a message had before it died or was moved.
+pub const FORMER_DEDUP_ID: &str = "ringway-former-dedup-id";
+/// That header has room for so many bytes of an id.
+const FORMER_DEDUP_ID_BYTES: usize = ATTRIBUTE_VALUE_BYTES_MAX - 1 - FORMER_DEDUP_ID.len();
 
 /// The header of a failure handler's job in a queue with `drop-oldest`, which does not drop it.
 pub const HANDLER: &str = "ringway-handler";
@@ -172,6 +178,26 @@ impl<'a> Record<'a> {
     #[inline]
     pub fn own_id(&self) -> Option<&'a [u8]> {
         self.id().filter(|id| id.first() != Some(&CHOSEN))
+    }
+
+    /// The deduplication id with which the message was first put, as far as a header has room.
+    pub fn first_deduplication_id(&self) -> Option<&'a [u8]> {
+        let id = self.deduplication_id().or_else(|| self.header(FORMER_DEDUP_ID))?;
+        Some(&id[..id.len().min(FORMER_DEDUP_ID_BYTES)])
+    }
+
+    /// The attributes for a copy in another place, which must not count as a duplicate there. Its
+    /// deduplication id becomes the header [`FORMER_DEDUP_ID`], unless that names an outcome.
+    pub fn attributes_of_copy(&self) -> impl Iterator<Item = Attribute<'a>> + use<'a> {
+        let id = self.first_deduplication_id().filter(|id| !id.starts_with(AFTER));
+        let former = id.map(|value| Attribute::Header { name: FORMER_DEDUP_ID, value });
+        let others = self.attributes().filter(|it| {
+            !matches!(
+                it,
+                Attribute::DeduplicationId(_) | Attribute::Header { name: FORMER_DEDUP_ID, .. }
+            )
+        });
+        others.chain(former)
     }
 
     /// The tenant of the message.

@@ -22,9 +22,9 @@ use crate::trailer;
 
 pub use crate::attribute::{Attribute, Tags, Traits};
 pub use crate::headers::{
-    AFTER, ATTEMPTS, CHECKSUM, CHOSEN, CORRELATION, FINAL, HANDLER, HOLDS, ID, KEEP_EARLIER,
-    ON_FAILURE, OWNER, PART, PARTS, REPEATS, REPLY_TO, RESTRICTED, RUN, SENDER, SESSION, TASK,
-    TENANT, TIMEOUT, check_label,
+    AFTER, ATTEMPTS, CHECKSUM, CHOSEN, CORRELATION, FINAL, FORMER_DEDUP_ID, HANDLER, HOLDS, ID,
+    KEEP_EARLIER, ON_FAILURE, OWNER, PART, PARTS, REPEATS, REPLY_TO, RESTRICTED, RUN, SENDER,
+    SESSION, TASK, TENANT, TIMEOUT, check_label,
 };
 
 /// Every record starts with this many bytes.

@@ -82,7 +82,11 @@ fn a_worker_cannot_lose_the_job_that_it_puts_again() {
         assert_eq!(holding(format!("{sequence} {queue}")), CONFLICT, "{queue}");
         assert_eq!(holding(format!("{sequence} another")), Ok(true));
         assert_eq!(holding(format!("{} {queue}", sequence + 1)), Ok(true));
-        assert_eq!(holding("nonsense".into()), Ok(true));
+        assert_eq!(holding(format!("{sequence} #{}", id.0)), CONFLICT);
+        assert_eq!(holding(format!("{sequence} #{}", id.0 + 1)), Ok(true));
+        for nonsense in ["", "nonsense", "x jobs", "7 #jobs", "7 a b"] {
+            assert_eq!(holding(nonsense.into()), Err(Some(Code::InvalidOption)), "{nonsense}");
+        }
         assert_eq!(messages(&worker, queue), 1);
     }
 }
@@ -110,6 +114,58 @@ fn a_client_names_the_messages_of_its_deliveries_on_every_path() {
         assert_eq!(outcome(&other, name, job()), Ok(true));
         worker.ack(&taken, &[taken.all()]).expect("settled");
         assert_eq!(outcome(&worker, name, job()), Ok(true));
+    }
+}
+
+#[test]
+fn a_held_job_is_recognized_after_a_rename_a_redrive_a_move_and_a_restart() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let long = "7".repeat(1_024);
+    let job = |id: &str| NewMessage::new("tea").deduplication_id(id.to_owned());
+    let names = ["redriven", "moved"];
+    let server = stored_at(folder.path());
+    let client = server.client();
+    for name in names {
+        let id = client.declare(name, None).expect("declared");
+        client.bind(id, name).expect("bound");
+        assert_eq!(outcome(&client, name, job("done")), Ok(false));
+        let done = take(&client.queue(name));
+        client.ack(&done, &[done.all()]).expect("settled");
+        assert_eq!(outcome(&client, name, job(&long)), Ok(false));
+    }
+    reject_all(&client, "redriven");
+    wait("it is dead", || {
+        client.open("redriven.dead").is_ok() && messages(&client, "redriven") == 0
+    });
+    for line in ["declare aside", "move moved aside", "move aside moved", "redrive redriven"] {
+        command(&server, &format!("queue {line}")).well();
+    }
+    drop(server);
+    crate::data::write_checkpoints(folder.path());
+
+    let server = stored_at(folder.path());
+    let (worker, other, mut held) = (server.client(), server.client(), Vec::new());
+    for name in names {
+        let taken = take(&worker.queue(name));
+        let mut others = (0..).map(|number| format!("{name}-{number}"));
+        let new = others.find(|new| other.rename(taken.queue, new).is_ok()).expect("one fits");
+        other.declare(name, None).expect("the old name is free");
+        let mut batch = Batch::default();
+        batch.add(&job(&long)).expect("it fits");
+        assert!(matches!(worker.publish(name, &batch), Err(Error::PublishRefused(_))), "{name}");
+        assert_eq!(outcome(&worker, &new, job(&long)), CONFLICT, "{name}");
+        assert_eq!(outcome(&worker, &new, job("done")), Ok(true), "an equal payload is no sign");
+        assert_eq!(outcome(&other, &new, job(&long)), Ok(true));
+        held.push((new, format!("{} #{}", taken.message(0).expect("one").sequence, taken.queue.0)));
+        assert_eq!(outcome(&other, &held[held.len() - 1].0, job("stores the lease")), Ok(false));
+        std::mem::forget(taken);
+    }
+
+    // After this start the messages are leased, and only on the disk.
+    drop(server);
+    let server = stored_at(folder.path());
+    for (queue, holds) in held {
+        assert_eq!(outcome(&server.client(), &queue, job(&long).header(HOLDS, holds)), CONFLICT);
     }
 }
 

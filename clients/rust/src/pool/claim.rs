@@ -48,6 +48,13 @@ pub struct Identity {
     checksum: u64,
 }
 
+impl Identity {
+    /// Returns the value of the header `ringway-holds` that names the message.
+    pub fn holds(&self) -> String {
+        crate::held::value(self.sequence, self.queue)
+    }
+}
+
 impl Hash for Identity {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(self.sequence);

@@ -89,7 +89,7 @@ client_methods! {
     /// batch. To allow one of these outcomes, match its error.
     fn publish(&self, name: &str, batch: &Batch) -> Result<Published, Error> {
         check_name(name)?;
-        let batch = &*self.holdings.name_in(batch, |_| true)?;
+        let batch = &*self.holdings.name_in(batch)?;
         check_batch(batch, None)?;
         if batch.as_bytes().len() + name.len() + 8 > FRAME_BYTES_MAX {
             return Err(invalid(Code::TooLarge, "the batch does not fit a frame of 1 MiB"));

@@ -130,10 +130,6 @@ impl Directory {
         self.known().find(queue).cloned()
     }
 
-    pub(super) fn name_of(&self, queue: QueueId) -> Option<String> {
-        self.known().find(queue).map(|known| known.name.clone())
-    }
-
     /// The entry of the queue with this name.
     pub(super) fn named(&self, name: &str) -> Option<Remembered> {
         let known = self.known();

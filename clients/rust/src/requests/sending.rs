@@ -125,7 +125,7 @@ impl<L: Link> Batcher<L> {
     /// Sends the messages that wait.
     fn send_gathered(&self, state: &mut State<L>) {
         let mut batch = std::mem::replace(&mut state.gathered, self.hub.spare_batch());
-        if let Ok(Cow::Owned(named)) = self.hub.naming_held(self.queue, &batch) {
+        if let Ok(Cow::Owned(named)) = self.hub.holdings.name_in(&batch) {
             batch = named;
         }
         let queue = self.hub.directory.current(self.queue);

@@ -233,7 +233,7 @@ client_methods! {
         results: &Batch,
     ) -> Result<Transferred, Error> {
         check_ranges(ranges)?;
-        let results = &*self.naming_held(to.0, results)?;
+        let results = &*self.holdings.name_in(results)?;
         check_batch(results, to.1)?;
         // The frame also has a header, both prefixes, a producer and the ranges.
         if results.as_bytes().len() + ranges.len() * 8 + 72 > FRAME_BYTES_MAX {

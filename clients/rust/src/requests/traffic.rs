@@ -1,6 +1,5 @@
 //! Puts and takes.
 
-use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use ringway_protocol::frame::Kind;
@@ -132,19 +131,9 @@ client_methods! {
 impl<L: Link> Hub<L> {
     /// Notes that the program holds the messages of a delivery until it drops that.
     pub(super) fn note_held(&self, taken: &mut Taken) {
-        if taken.has_ids && taken.lease != LeaseId::NONE {
-            let name = self.directory.name_of(taken.queue);
-            taken.held_in = name.map(|name| self.holdings.add(taken, &name));
+        if taken.may_have_ids && taken.lease != LeaseId::NONE {
+            taken.held_in = self.holdings.add(taken);
         }
-    }
-
-    /// Returns a batch for a queue whose messages name the held ones that they may repeat.
-    pub(super) fn naming_held<'a>(
-        &self,
-        queue: QueueId,
-        batch: &'a Batch,
-    ) -> Result<Cow<'a, Batch>, Error> {
-        self.holdings.name_in(batch, |held_in| held_in == self.directory.current(queue))
     }
 
     /// The deadline of a put, which a full queue may hold.
@@ -161,7 +150,7 @@ impl<L: Link> Hub<L> {
         batch: &Batch,
         deadline: Deadline,
     ) -> Result<Placed, Error> {
-        let batch = &*self.naming_held(queue, batch)?;
+        let batch = &*self.holdings.name_in(batch)?;
         check_batch(batch, producer)?;
         self.check_window(queue, producer, deadline).await?;
         let addressed = self.address(self.directory.current(queue), producer, batch);

@@ -49,9 +49,8 @@ impl crate::tokio::Queue {
         F: Future<Output = Result<R, Failure>> + Send + 'static,
         R: IntoResult,
     {
-        let queue = self.named.name().to_owned();
         let handler = move |job: Running| {
-            let held = held::value(job.sequence, &queue);
+            let held = held::value(job.sequence, job.taken.queue);
             let answer = HELD.scope(held.clone(), HELD.sync_scope(held, || handler(job)));
             Box::pin(async move { answer.await.map(R::into_result) }) as _
         };
@@ -77,9 +76,9 @@ impl crate::Queue {
         concurrency: usize,
         handler: impl Fn(Running) -> Result<R, Failure> + Send + Sync + 'static,
     ) -> Work {
-        let queue = self.named.name().to_owned();
         let handler = Arc::new(move |job: Running| {
-            HELD.sync_scope(held::value(job.sequence, &queue), || handler(job)).map(R::into_result)
+            HELD.sync_scope(held::value(job.sequence, job.taken.queue), || handler(job))
+                .map(R::into_result)
         });
         let in_thread = move |job| {
             let handler = Arc::clone(&handler);

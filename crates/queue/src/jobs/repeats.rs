@@ -91,7 +91,7 @@ impl Store {
         let jobs = queue.known_jobs().expect("it knows these ids");
         let records = Vec::from_iter(put.records.iter());
         let (mut firsts, mut stale) = (BTreeMap::new(), Stale::default());
-        let held = self.holdings(put, putter);
+        let held = self.holdings(put, putter).map_err(Obstacle::Refused)?;
         for (index, slot, sequence) in claims.known.iter().copied() {
             let new = &records[index];
             let Some(sequence) = sequence else {

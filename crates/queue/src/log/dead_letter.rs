@@ -196,14 +196,8 @@ pub fn deaths<'a>(record: &Record<'a>) -> impl Iterator<Item = Death<'a>> {
 
 /// Returns the attributes that the dead letter keeps.
 fn kept<'a>(record: &Record<'a>) -> impl Iterator<Item = Attribute<'a>> {
-    record.attributes().filter(|attribute| {
-        !matches!(
-            attribute,
-            Attribute::DelayMs(_)
-                | Attribute::AtMs(_)
-                | Attribute::TimeToLiveMs(_)
-                | Attribute::DeduplicationId(_)
-        )
+    record.attributes_of_copy().filter(|it| {
+        !matches!(it, Attribute::DelayMs(_) | Attribute::AtMs(_) | Attribute::TimeToLiveMs(_))
     })
 }
 
@@ -401,8 +395,8 @@ mod tests {
         );
         assert_eq!(
             (headers.len(), others),
-            (DEAD_LETTER_HEADERS.len(), 3),
-            "key, priority and header stay"
+            (DEAD_LETTER_HEADERS.len() + 1, 3),
+            "key, priority and header stay, and the id becomes a header"
         );
     }
 

@@ -37,13 +37,13 @@ pub fn named_queue<'a>(record: &Record<'a>) -> Option<&'a str> {
 pub(crate) fn rewrite(record: &Record<'_>, undone: usize, out: &mut Vec<u8>) {
     let mut deaths = 0;
     let is_kept = |attribute: &Attribute<'_>| match attribute {
-        Attribute::DelayMs(_) | Attribute::AtMs(_) | Attribute::DeduplicationId(_) => false,
+        Attribute::DelayMs(_) | Attribute::AtMs(_) => false,
         Attribute::Header { name, .. } if undone > 0 => {
             deaths += usize::from(begins_death(name));
             deaths > undone || !DEAD_LETTER_HEADERS.contains(name) && !LastError::is_header(name)
         }
         _ => true,
     };
-    let attributes: Vec<_> = record.attributes().filter(is_kept).collect();
+    let attributes: Vec<_> = record.attributes_of_copy().filter(is_kept).collect();
     record::write(out, &attributes, record.payload);
 }

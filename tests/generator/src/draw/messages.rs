@@ -69,7 +69,8 @@ impl Draw<'_> {
                 let keeps = label.last().is_some_and(|it| it % 2 == 0);
                 all.extend(keeps.then(|| header(record::KEEP_EARLIER, b"1")));
                 // Some of the others come from a worker, which may or may not hold that message.
-                let held = [(b'1', b"0 a"), (b'3', b"1 a"), (b'5', b"2 b"), (b'7', b"x y")];
+                let held: [(u8, &[u8]); _] =
+                    [(b'1', b"0 a"), (b'3', b"1 #4294967296"), (b'5', b"2 b"), (b'7', b"x y")];
                 let held = held.into_iter().find(|it| label.last() == Some(&it.0));
                 all.extend(held.map(|it| header(record::HOLDS, it.1)));
                 match attribute {

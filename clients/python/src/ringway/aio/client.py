@@ -201,7 +201,7 @@ class Client:
             if not records:
                 raise InvalidArgument("messages is empty: there is nothing to publish")
             deadline = self.carrier.engine.deadline(timeout)
-            records = self.carrier.engine.holdings.name_in(records, None)
+            records = self.carrier.engine.holdings.name_in(records)
             published = await self.bound.publish(requests.publish(name, records), deadline)
         return published.checked(name, *allowed)
 

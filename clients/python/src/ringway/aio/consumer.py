@@ -89,7 +89,7 @@ class Consumer:
             raise Unsettled(f"{_UNSETTLED}. Message {message.sequence} is among the dead letters")
 
 
-def _held(reference: ref[Message]) -> held.Held | None:
+def _held(reference: ref[Message]) -> str | None:
     """The context must not keep a message, since its lease is extended until it is dropped."""
     message = reference()
     return message.held() if message else None

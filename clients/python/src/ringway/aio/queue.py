@@ -647,7 +647,7 @@ class Queue(Source, Scheduled):
 
     async def _put_jobs(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:
         """Puts records that may have ids."""
-        records = self._carrier.engine.holdings.name_in(records, self.name)
+        records = self._carrier.engine.holdings.name_in(records)
         return await self._put(records, have_ids, timeout)
 
     async def _put(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:

@@ -17,11 +17,10 @@ from weakref import ref
 
 from ringway.blocking.absence import Absence
 from ringway.blocking.carrier import Carrier
-from ringway.core import arguments, requests, settling
+from ringway.core import arguments, held, requests, settling
 from ringway.core.answers import CORRELATION, REPLY_TO
 from ringway.core.arguments import Seconds, Text, switch
 from ringway.core.deadline import Timeout
-from ringway.core.held import Held
 from ringway.core.lease import Lease, Way
 from ringway.core.records import PAYLOAD_BYTES_MAX, NewMessage
 from ringway.core.replies import Delivered, Delivery, Settled, Transferred
@@ -83,11 +82,10 @@ class Message:
     __slots__ = (
         "__weakref__",
         "_carrier",
+        "_namesakes",
         "_position",
-        "_queue",
         "_record",
         "deliveries",
-        "ids",
         "intake",
         "is_ahead",
         "is_blocked",
@@ -95,11 +93,8 @@ class Message:
         "sequence",
     )
 
-    def __init__(
-        self, carrier: Carrier, queue: str, lease: Lease, position: int, delivered: Delivered
-    ) -> None:
+    def __init__(self, carrier: Carrier, lease: Lease, position: int, delivered: Delivered) -> None:
         self._carrier = carrier
-        self._queue = queue
         self._position = position
         self._record = delivered.record
         self.lease = lease
@@ -113,10 +108,8 @@ class Message:
         """That of the ``for`` loop which has handed it out."""
         self.is_ahead = False
         """Whether a loop has fetched it, and has not handed it out yet."""
-        self.ids = self._record.ids() if self._record.headers or self._record.dedup_id else []
-        """The ids by which a put can repeat it."""
-        if self.ids:
-            carrier.engine.holdings.add(queue, self)
+        if self._record.headers or self._record.dedup_id:
+            self._namesakes = [carrier.engine.holdings.add(self, id) for id in self._record.ids()]
 
     def __repr__(self) -> str:
         return f"<Message {self.sequence}, delivery {self.deliveries}, {self.size} bytes>"
@@ -311,7 +304,7 @@ class Message:
         lease.answered(positions, "move", Settled(1, 0, 0))
         one = Delivered(self.sequence, self.deliveries, self._record)
         delivery = Delivery(own["lease"], own["lease_ms"] / 1000, 0, [one])
-        return Message(self._carrier, self._queue, Lease(lease.queue, delivery), 0, one)
+        return Message(self._carrier, Lease(lease.queue, delivery), 0, one)
 
     def transfer(self, to: Queue, *results: Text | NewMessage) -> Transferred:
         """Acknowledges it and puts its results, atomically if one shard holds both queues.
@@ -326,7 +319,7 @@ class Message:
         records = [as_message(result).record() for result in results]
         if self.settled or self._position in self.lease.missed:
             raise self._late(ResultLate)
-        records = self._carrier.engine.holdings.name_in(records, to.name)
+        records = self._carrier.engine.holdings.name_in(records)
         restarts: list[Timeout] = []
 
         def found_again(timeout: Timeout) -> None:
@@ -376,10 +369,10 @@ class Message:
             raise self._late(ResultLate)
         self.renew_lease()
 
-    def held(self) -> Held | None:
-        """Its place, if the program may still settle it."""
+    def held(self) -> str | None:
+        """The value of ``ringway-holds`` for it, if the program may still settle it."""
         is_held = not self.is_ahead and self.lease.may_hold(self._position)
-        return Held(self._queue, self.sequence) if is_held else None
+        return held.value(self.lease.queue, self.sequence) if is_held else None
 
     def ack_later(self, errors: deque[Exception]) -> None:
         """Acknowledges it without waiting. A failure is logged, and added to ``errors``."""

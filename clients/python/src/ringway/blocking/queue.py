@@ -648,7 +648,7 @@ class Queue(Source, Scheduled):
 
     def _put_jobs(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:
         """Puts records that may have ids."""
-        records = self._carrier.engine.holdings.name_in(records, self.name)
+        records = self._carrier.engine.holdings.name_in(records)
         return self._put(records, have_ids, timeout)
 
     def _put(self, records: list[bytes], have_ids: bool, timeout: Timeout) -> Placed:

@@ -123,8 +123,7 @@ class Source:
         if delivery.messages:
             self._part = part_to_take_from(self._part, delivery.messages[0].sequence)
         carrier, numbered = self._carrier.pinned(), enumerate(delivery.messages)
-        name = self.queue_name()
-        return [Message(carrier, name, lease, at, delivered) for at, delivered in numbered]
+        return [Message(carrier, lease, at, delivered) for at, delivered in numbered]
 
     def queue_name(self) -> str:
         """The name of its queue, also if it is a group."""

@@ -11,33 +11,31 @@ import mmap
 import os
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import NamedTuple
 
 _VARIABLE = "RINGWAY_HOLDS_FILE"
 
-
-class Held(NamedTuple):
-    """A leased message."""
-
-    queue: str
-    sequence: int
-
-
-Holder = Callable[[], Held | None]
-"""Returns the message, unless that is settled."""
+Holder = Callable[[], str | None]
+"""Returns the :func:`value` for a message, unless that is settled."""
 in_context: ContextVar[Holder | None] = ContextVar("held", default=None)
 """The job of a handler of ``work()``, or the message of a loop of ``consume()``."""
 in_process: list[Holder] = []
 """The job of a worker process. It also counts for the threads that the job starts."""
 
 
-def _in_file(path: str) -> Held | None:
+def value(queue: int, sequence: int) -> str:
+    """What the header ``ringway-holds`` says of a message. All values are equally long."""
+    return f"{sequence:020} #{queue:020}"
+
+
+_NO_JOB = value(0, 0)
+
+
+def _in_file(path: str) -> str | None:
     """The job of a program under ``ringway work``. The file is empty before the first."""
     try:
         with open(path, encoding="utf-8") as file:
-            sequence, queue = file.read().split(" ", 1)
-        return Held(queue, int(sequence))
-    except (OSError, ValueError):
+            return file.read()
+    except OSError:
         return None
 
 
@@ -46,17 +44,22 @@ if _FILE := os.environ.get(_VARIABLE, ""):
 
 
 class HeldFile:
-    """Such a file for the programs that a Python worker starts."""
+    """Such a file for a Python worker, and for the programs that it starts."""
 
-    def __init__(self, file: int, queue: str) -> None:
-        self._value = mmap.mmap(file, os.write(file, f"{0:020} {queue}".encode()))
+    def __init__(self, file: int) -> None:
+        self._value = mmap.mmap(file, os.write(file, _NO_JOB.encode()))
         os.environ[_VARIABLE] = f"/proc/{os.getpid()}/fd/{file}"
+        in_process[:] = [self._read]
 
-    def name(self, sequence: str) -> None:
-        """Names the next job."""
-        self._value[:20] = sequence.zfill(20).encode()
+    def name(self, held: str | None) -> None:
+        """Names the next job, or none."""
+        self._value[:] = (held or _NO_JOB).encode()
+
+    def _read(self) -> str | None:
+        held = self._value[:].decode()
+        return None if held == _NO_JOB else held
 
 
-def by_caller() -> list[Held]:
+def by_caller() -> list[str]:
     """The messages on which this thread or task works, with whichever client."""
     return [held for holder in (in_context.get(), *in_process) if holder and (held := holder())]

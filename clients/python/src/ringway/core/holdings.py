@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Protocol
-from weakref import WeakValueDictionary
+from weakref import WeakValueDictionary, ref
 
 from ringway.core import held
-from ringway.core.held import Held
 from ringway.core.records import ids_of, with_header
 
 _HOLDS = "ringway-holds"
@@ -16,47 +14,37 @@ _HOLDS = "ringway-holds"
 class Delivered(Protocol):
     """A message that a client has handed out."""
 
-    ids: list[bytes]
+    def held(self) -> str | None:
+        """Its :func:`~ringway.core.held.value`, if the program may still settle it."""
 
-    def held(self) -> Held | None:
-        """Its place, if the program may still settle it."""
+
+class Namesakes(list[ref[Delivered]]):
+    """The messages with one id, from whichever queues. Each of them keeps this list alive."""
 
 
 class Holdings:
     """The delivered messages of a client that have ids. Any thread may use this."""
 
     def __init__(self) -> None:
-        self._messages: WeakValueDictionary[tuple[str, bytes], Delivered] = WeakValueDictionary()
+        self._by_id: WeakValueDictionary[bytes, Namesakes] = WeakValueDictionary()
 
-    def add(self, queue: str, message: Delivered) -> None:
-        """Notes a message until the program drops it."""
-        for id in message.ids:
-            self._messages[queue, id] = message
+    def add(self, message: Delivered, id: bytes) -> Namesakes:
+        """Notes a message, which must keep the result."""
+        namesakes = self._by_id.setdefault(id, Namesakes())
+        namesakes.append(ref(message, namesakes.remove))
+        return namesakes
 
-    def name_in(self, records: list[bytes], queue: str | None) -> list[bytes]:
-        """The records for a queue with these headers. A publish has ``None`` as its queue."""
-        own = [it for it in held.by_caller() if queue in (None, it.queue)]
-        if not own and not self._messages:
+    def name_in(self, records: list[bytes]) -> list[bytes]:
+        """The records with these headers."""
+        own = held.by_caller()
+        if not own and not self._by_id:
             return records
-        ids = [ids_of(record) for record in records]
-        found = self._find({id for some in ids for id in some}, queue)
-        named = []
-        for record, its_ids in zip(records, ids, strict=True):
-            places = {it for id in its_ids for it in (*own, *found.get(id, ()))}
-            for name, sequence in places:
-                record = with_header(record, _HOLDS, f"{sequence} {name}".encode())
-            named.append(record)
-        return named
+        return [self._named(record, own) for record in records]
 
-    def _find(self, ids: set[bytes], queue: str | None) -> dict[bytes, list[Held]]:
-        messages: Iterable[Delivered | None]
-        if queue is None:
-            messages = (ref() for ref in self._messages.valuerefs()) if ids else ()
-        else:
-            messages = (self._messages.get((queue, id)) for id in ids)
-        found: dict[bytes, list[Held]] = {}
-        for message in filter(None, messages):
-            if not ids.isdisjoint(message.ids) and (place := message.held()):
-                for id in message.ids:
-                    found.setdefault(id, []).append(place)
-        return found
+    def _named(self, record: bytes, own: list[str]) -> bytes:
+        if not (ids := ids_of(record)):
+            return record
+        messages = (it() for id in ids for it in tuple(self._by_id.get(id, ())))
+        for value in filter(None, {*own, *(it.held() for it in messages if it)}):
+            record = with_header(record, _HOLDS, value.encode())
+        return record

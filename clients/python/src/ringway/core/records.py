@@ -33,6 +33,8 @@ _RECORD = struct.Struct("<IHH")
 _KEY, _DELAY, _TTL, _PRIORITY, _DEDUP_ID, _HEADER, _TIME, _BLOB = range(1, 9)
 _TRAILER = "sqs:trailer"
 _KEEP_EARLIER = "ringway-keep-earlier"
+_FORMER_DEDUP_ID, _FORMER_DEDUP_ID_BYTES = "ringway-former-dedup-id", 1000
+"""The header in which a message keeps so much of its deduplication id when it dies or moves."""
 _ID_NAME = bytes([len(ID)]) + ID.encode()
 
 
@@ -187,7 +189,8 @@ class Record:
     def ids(self) -> list[bytes]:
         """The ids by which a put can repeat it. An id that the queue has chosen is none."""
         ids = [value for name, value in self.headers if name == ID and value[:1] != b"@"]
-        return [*ids, self.dedup_id] if self.dedup_id else ids
+        first = self.dedup_id or dict(self.headers).get(_FORMER_DEDUP_ID)
+        return [*ids, first[:_FORMER_DEDUP_ID_BYTES]] if first else ids
 
     def add_trailer(self, trailer: bytes) -> None:
         """Adds the headers of a message of SQS that were too long for its record."""

@@ -71,7 +71,7 @@ class Pool:
         self.error: Exception | None = None
         """What ``work()`` raises after the end."""
         self._tell, self._settings = tell, settings
-        self._runner = Runner(name, handle, engine.loop, tell, self._returned)
+        self._runner = Runner(handle, engine.loop, tell, self._returned)
         self._settler = Settler(self.channel, self._forget, self._changed)
         self._watches = Watches(self.channel, self._cancel)
         self._watchdog = Watchdog(self.channel)

@@ -36,7 +36,6 @@ class Runner:
 
     def __init__(
         self,
-        queue: str,
         handle: Handler,
         loop: object,
         tell: Tell,
@@ -44,7 +43,6 @@ class Runner:
     ) -> None:
         if not callable(handle):
             raise InvalidArgument(f"handle is {handle!r}: pass a function that takes a job")
-        self._queue = queue
         self._handle, self._tell, self._returned = handle, tell, returned
         is_async = any(map(inspect.iscoroutinefunction, (handle, type(handle).__call__)))
         self._terms = Terms(is_async)
@@ -192,7 +190,7 @@ class Runner:
         return self._loop
 
     def _note_held(self, run: Run) -> None:
-        held.in_context.set(partial(held.Held, self._queue, run.identity[1]))
+        held.in_context.set(partial(held.value, *run.identity))
 
 
 async def _finished(work: Callable[[], Any]) -> Any:

@@ -51,7 +51,7 @@ class Worker:
         self._pool_is_current = pool_is_current
         self._queue = queue
         """The name of the queue. A pool that gives none cannot postpone jobs."""
-        self._held = held.HeldFile(nameless_file(), queue) if queue else None
+        self._held = held.HeldFile(nameless_file())
         self._loop: Loop | None = None
         self._sending = RLock()  # a signal handler may report progress
         self._current: int | None = None
@@ -110,9 +110,7 @@ class Worker:
         uncommitted = None
         try:
             try:
-                held.in_process[:] = [lambda: held.Held(self._queue or "", job.sequence)]
-                if self._held:
-                    self._held.name(fields["sequence"])
+                self._held.name(fields.get("holds"))
                 signals.cancel = self._cancel
                 if databases.DJANGO in sys.modules:
                     databases.before_job(self._await)
@@ -121,7 +119,8 @@ class Worker:
                     result = self._await(result)
             finally:
                 signals.cancel = None
-                held.in_process.clear()
+                if not self._is_child:
+                    self._held.name(None)
                 if databases.DJANGO in sys.modules and not self._is_child:
                     uncommitted = databases.after_job(self._await)
             if uncommitted:

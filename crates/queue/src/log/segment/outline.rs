@@ -5,10 +5,10 @@
 //! delivering, showing and copying a message needs its record.
 
 use ringway_protocol::record::{
-    ATTEMPTS, CORRELATION, HANDLER, ID, ON_FAILURE, OWNER, PARTS, RECORD_HEADER_BYTES, REPLY_TO,
-    RESTRICTED, RUN, SESSION, TASK, TENANT,
+    ATTEMPTS, CORRELATION, FORMER_DEDUP_ID, HANDLER, ID, ON_FAILURE, OWNER, PARTS,
+    RECORD_HEADER_BYTES, REPLY_TO, RESTRICTED, RUN, SESSION, TASK, TENANT,
 };
-use ringway_protocol::{Record, record};
+use ringway_protocol::{Attribute, Record, record};
 
 use crate::containers::heap::heap;
 use crate::containers::varint::{read_lengths, write_lengths};
@@ -238,6 +238,10 @@ fn write_stub(record: &Record<'_>, stub: &mut Vec<u8>) {
     write_attributes(stub, |out| {
         let is_kept = |name: &[u8]| KEPT_HEADERS.iter().any(|kept| kept.as_bytes() == name);
         record.copy_attributes(out, is_kept);
+        // Without the id, adjacent dead letters still share their stub.
+        if record.header(FORMER_DEDUP_ID).is_some() {
+            Attribute::Header { name: FORMER_DEDUP_ID, value: &[] }.encode(out);
+        }
         // A later put with its id is compared with it.
         if record.own_id().is_some() {
             Content::of(record).write_summary(out);
@@ -263,7 +267,6 @@ mod tests {
     use super::*;
     use crate::log::piece::walk;
     use proptest::prelude::*;
-    use ringway_protocol::Attribute;
 
     proptest! {
         #[test]

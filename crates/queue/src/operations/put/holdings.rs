@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use ringway_protocol::record::{HOLDS, SENDER};
+use ringway_protocol::record::{self, FORMER_DEDUP_ID, HOLDS, SENDER};
 use ringway_protocol::request::Put;
-use ringway_protocol::{Code, Record, Rejection, Tags};
+use ringway_protocol::{Code, QueueName, Record, Rejection, Tags};
 
 use super::repeats::keeps_earlier;
 use crate::log::logs::{SCHEDULED, priority_of};
@@ -15,12 +15,17 @@ use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 use crate::state::leases::Consumer;
 use crate::state::placements::{Placement, Scratch};
+use crate::state::queue::Queue;
 use crate::store::Store;
 
 pub(crate) const HELD: Rejection = Rejection::new(
     Code::Conflict,
     "this worker holds the job with this id, so the put would be lost when the job ends: choose \
      another id, postpone the job, or set keep-earlier to drop the put",
+);
+const INVALID_HOLDS: Rejection = Rejection::new(
+    Code::InvalidOption,
+    "the header ringway-holds is the sequence of a message and its queue, such as \"17 orders\"",
 );
 
 /// The leased messages of one queue that a sender holds.
@@ -36,34 +41,41 @@ pub(crate) struct Holdings {
 type ScopedId<'a> = [Option<&'a [u8]>; 3];
 
 fn scoped_id<'a>(record: &Record<'a>) -> ScopedId<'a> {
-    [record.deduplication_id(), record.tenant(), record.header(SENDER)]
+    [record.first_deduplication_id(), record.tenant(), record.header(SENDER)]
 }
 
-/// A payload, and the length of a long one.
-type Payload<'a> = (&'a [u8], Option<u64>);
-
-fn payload<'a>(record: &Record<'a>) -> Payload<'a> {
-    (record.payload, record.blob().map(|(_, length)| length))
-}
-
-/// What identifies held messages that have got new sequences.
+/// What identifies held messages that have got new sequences, since they were scheduled, redriven
+/// or moved.
 #[derive(Debug, Default)]
 struct Traces<'a> {
-    /// For those that were scheduled: their ids if the records are in memory, and else their
-    /// earlier sequences.
+    /// The ids of those whose records are in memory.
     ids: BTreeSet<ScopedId<'a>>,
+    /// The earlier sequences of those that were scheduled.
     sequences: BTreeSet<u64>,
-    /// For those that were redriven or moved, which has taken their deduplication ids.
-    payloads: BTreeSet<Payload<'a>>,
+    /// Whether one has a former id that is only on the disk, and so may be any id.
+    has_unread_id: bool,
 }
 
 impl Traces<'_> {
     /// Returns true if a record repeats one of them, although it was stored under this sequence.
     fn lead_to(&self, record: &Record<'_>, sequence: u64) -> bool {
-        priority_of(sequence) == SCHEDULED
-            && (self.ids.contains(&scoped_id(record)) || self.sequences.contains(&sequence))
-            || self.payloads.contains(&payload(record))
+        self.has_unread_id
+            || self.ids.contains(&scoped_id(record))
+            || priority_of(sequence) == SCHEDULED && self.sequences.contains(&sequence)
     }
+}
+
+/// Reads a value of [`HOLDS`]. Returns its sequence if it names this queue.
+fn sequence_in(value: &[u8], queue: &Queue) -> Result<Option<u64>, Rejection> {
+    let read = || {
+        let (sequence, name) = str::from_utf8(value).ok()?.split_once(' ')?;
+        let is_here = match name.strip_prefix('#') {
+            Some(id) => id.parse::<u64>().ok()? == queue.id.0,
+            None => QueueName::check(name.as_bytes()).ok()? == queue.name.as_str(),
+        };
+        Some(is_here.then_some(sequence.parse().ok()?))
+    };
+    read().ok_or(INVALID_HOLDS)
 }
 
 impl Holdings {
@@ -78,12 +90,13 @@ impl Holdings {
             while rest.count > 0 {
                 let next = rest.sequence + 1;
                 let one = segments.split(&mut rest, next);
-                let (segment, record) = (&segments[one.segment], segments.traits_of(&one));
+                let segment = &segments[one.segment];
                 traces.sequences.insert(segment.origin_of(segment.index(one.sequence)).0);
-                if record.deduplication_id().is_some() {
-                    traces.ids.insert(scoped_id(&record));
-                } else if !segment.is_cold() {
-                    traces.payloads.insert(payload(&record));
+                if segment.has_record(one.sequence) {
+                    let whole = record::first(segment.record(one.offset));
+                    traces.ids.extend(whole.map(|(record, _)| scoped_id(&record)));
+                } else if segments.traits_of(&one).header(FORMER_DEDUP_ID).is_some() {
+                    traces.has_unread_id = true;
                 }
             }
         }
@@ -93,18 +106,22 @@ impl Holdings {
 
 impl Store {
     /// Returns the messages of its queue that the sender of a put holds.
-    pub(crate) fn holdings(&self, put: &Put<'_>, putter: Option<Consumer>) -> Holdings {
+    pub(crate) fn holdings(
+        &self,
+        put: &Put<'_>,
+        mut putter: Option<Consumer>,
+    ) -> Result<Holdings, Rejection> {
         let queue = self.catalog.at(put.queue.slot() as u32);
         let mut named = BTreeSet::new();
         if put.records.tags().meets(Tags::PUT_OPTION) {
             let headers = put.records.iter().flat_map(|record| record.headers());
-            named.extend(headers.filter(|it| it.0 == HOLDS).filter_map(|(_, value)| {
-                let (sequence, name) = str::from_utf8(value).ok()?.split_once(' ')?;
-                sequence.parse::<u64>().ok().filter(|_| name == queue.name.as_str())
-            }));
+            for (_, value) in headers.filter(|it| it.0 == HOLDS) {
+                named.extend(sequence_in(value, queue)?);
+                // The handlers of a program share a connection, and may repeat each other's jobs.
+                putter = None;
+            }
         }
-        // The handlers of a pool share a connection, and may repeat each other's jobs.
-        let putter = putter.filter(|it| named.is_empty() && self.leases.consumers.has_leases(*it));
+        let putter = putter.filter(|it| self.leases.consumers.has_leases(*it));
         let groups = queue.groups.iter().filter(|_| putter.is_some() || !named.is_empty());
         let mut pieces = Vec::new();
         for lease in groups.flat_map(|(_, group)| self.leases.of_group(group.leases)) {
@@ -121,7 +138,7 @@ impl Store {
             *end = piece.end().max(*end);
             Some(*end)
         });
-        Holdings { ends: ends.collect(), pieces }
+        Ok(Holdings { ends: ends.collect(), pieces })
     }
 
     /// Refuses a batch in which a message has the deduplication id of one that its sender holds.
@@ -131,7 +148,7 @@ impl Store {
             return Ok(());
         }
         let queue = self.catalog.at(put.queue.slot() as u32);
-        let (held, mut traces) = (self.holdings(put, scratch.putter), None);
+        let (held, mut traces) = (self.holdings(put, scratch.putter)?, None);
         if held.pieces.is_empty() {
             return Ok(());
         }

@@ -2,6 +2,8 @@
 
 use ringway_protocol::{Attribute, Record};
 
+const FORMER_ID: &str = "ringway-former-dedup-id";
+
 /// A message of a put.
 #[derive(Clone, Default, Debug, PartialEq, Eq)]
 pub struct Spec {
@@ -45,12 +47,21 @@ impl Spec {
 
     /// The message without delay, time to live and deduplication id, as it becomes a dead letter.
     pub fn plain(&self) -> Spec {
-        Spec { delay_ms: None, at_ms: None, ttl_ms: None, dedup: None, ..self.clone() }
+        Spec { ttl_ms: None, ..self.moved() }
     }
 
-    /// The message as it is moved: with its time to live, but without delay and deduplication id.
+    /// The message as it is moved: with its time to live, without delay, and with its deduplication
+    /// id in a header.
     pub fn moved(&self) -> Spec {
-        Spec { delay_ms: None, at_ms: None, dedup: None, ..self.clone() }
+        let mut headers = self.headers.clone();
+        headers.extend(self.dedup.clone().map(|id| (FORMER_ID.into(), id.into_bytes())));
+        Spec { delay_ms: None, at_ms: None, dedup: None, headers, ..self.clone() }
+    }
+
+    /// The deduplication id with which the message was first put.
+    pub fn first_id(&self) -> Option<&[u8]> {
+        let former = self.headers.iter().find(|it| it.0 == FORMER_ID).map(|it| &*it.1);
+        self.dedup.as_ref().map(String::as_bytes).or(former)
     }
 
     /// The group in which the message last became a dead letter.

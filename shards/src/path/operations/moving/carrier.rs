@@ -201,7 +201,7 @@ impl<'a> Carrier<'a> {
             Some((spreads.on(&spread, here).unwrap_or(turn), spread))
         });
         let part_of = |message: &Message<'_>| match &spread {
-            Some((rest, spread)) => spread.parts[spread.of(&message.record, *rest)],
+            Some((rest, spread)) => spread.parts[spread.of_moved(&message.record, *rest)],
             None => to,
         };
         let how = Return { redrive: self.redrive, to_origin };

@@ -244,11 +244,25 @@ impl Spread {
     /// Returns the index of the part for a message, or `default` if any part may get it. A repeated
     /// message gets the same part.
     pub fn of(&self, record: &Record<'_>, default: usize) -> usize {
-        let traits = record.traits();
-        let key = traits.key.filter(|_| self.order == SpreadOrder::PerKey);
-        key.or(traits.deduplication)
-            .or_else(|| record.session())
-            .map_or(default, |bytes| self.of_bytes(bytes))
+        self.by_id(record, default, || {
+            record.deduplication_id().and_then(|_| record.first_deduplication_id())
+        })
+    }
+
+    /// Like [`Spread::of`] for a message that is moved. It gets the part that its repeats get, so
+    /// that this part can refuse those of its worker.
+    pub fn of_moved(&self, record: &Record<'_>, default: usize) -> usize {
+        self.by_id(record, default, || record.first_deduplication_id())
+    }
+
+    fn by_id<'a>(
+        &self,
+        record: &Record<'a>,
+        default: usize,
+        id: impl FnOnce() -> Option<&'a [u8]>,
+    ) -> usize {
+        let key = record.traits().key.filter(|_| self.order == SpreadOrder::PerKey);
+        key.or_else(id).or_else(|| record.session()).map_or(default, |bytes| self.of_bytes(bytes))
     }
 
     fn of_bytes(&self, bytes: &[u8]) -> usize {

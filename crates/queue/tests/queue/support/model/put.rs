@@ -1,7 +1,7 @@
 //! Puts: deduplication, sequences, and puts that wait for room.
 
 use super::admit::Room;
-use super::queue::{Batch, Due, Message, Pending, Producer, Queue, SCHEDULED, priority_of};
+use super::queue::{Batch, Due, Message, Pending, Producer, Queue, SCHEDULED};
 use super::{Kind, Model, Result, WaitingRequest};
 use crate::support::options::Policy;
 use crate::support::outcome::{Outcome, PutRun, PutStatus};
@@ -184,11 +184,9 @@ impl Model {
     fn is_held(&self, number: usize, sequence: u64, spec: &Spec) -> bool {
         let leases = self.leases.iter().filter(|it| it.alive && it.queue == number);
         let own = leases.filter(|it| Some(it.client) == self.putter);
-        let has_id = |it| self.queue(number).messages.get(it).map(|it| &it.spec.dedup);
-        own.flat_map(|it| &it.messages).filter(|it| !it.1).any(|(held, _)| {
-            *held == sequence
-                || priority_of(sequence) == SCHEDULED && has_id(held) == Some(&spec.dedup)
-        })
+        let id_of = |it| self.queue(number).messages.get(it)?.spec.first_id();
+        let mut held = own.flat_map(|it| &it.messages).filter(|it| !it.1);
+        held.any(|(held, _)| *held == sequence || id_of(held) == spec.first_id())
     }
 
     /// The sequences of a batch that its producer has put before.

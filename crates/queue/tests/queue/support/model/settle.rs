@@ -331,9 +331,8 @@ impl Model {
             say("first-ms", (self.clock.wall_ms - ago_ms).to_string());
         }
         say("last-ms", self.clock.wall_ms.to_string());
-        headers.extend(message.spec.headers.iter().cloned());
-        // The dead letter has no delay, time to live or deduplication id.
-        Spec { headers, ..message.spec.plain() }
+        let plain = message.spec.plain();
+        Spec { headers: [headers, plain.headers].concat(), ..plain }
     }
 
     pub(super) fn release(&mut self, words: &Words<'_>) -> Result<Outcome> {
