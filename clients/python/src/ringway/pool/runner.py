@@ -12,7 +12,7 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from contextvars import copy_context
+from contextvars import Context
 from functools import partial
 from queue import SimpleQueue
 from typing import Any
@@ -47,7 +47,6 @@ class Runner:
         is_async = any(map(inspect.iscoroutinefunction, (handle, type(handle).__call__)))
         self._terms = Terms(is_async)
         self._has_tasks = hasattr(type(handle), "job_terms")
-        self._context = copy_context()
         self._loop = loop if isinstance(loop, asyncio.AbstractEventLoop) else None
         self._shares_loop = self._loop is not None
         self._starting = threading.Lock()
@@ -64,11 +63,11 @@ class Runner:
         return terms
 
     def start(self, run: Run) -> None:
-        """Begins the handler, with a copy of the context variables of ``work()``."""
+        """Begins the handler in an empty context. A copy would share the objects of its caller."""
         try:
             if run.terms.is_async:
                 work = partial(self._handle, run.job)
-                return self._in_loop(self._context.copy().run, self._create_task, run, work)
+                return self._in_loop(Context().run, self._create_task, run, work)
             if not self._idle_threads:
                 threading.Thread(target=self._serve, name="ringway-job", daemon=True).start()
                 self._threads, self._idle_threads = self._threads + 1, 1
@@ -102,7 +101,7 @@ class Runner:
 
     def _serve(self) -> None:
         while run := self._for_threads.get():
-            self._tell(self._rest, run, self._context.copy().run(self._call, run))
+            self._tell(self._rest, run, Context().run(self._call, run))
             del run  # an idle thread must not keep a payload
         databases.close_thread()
 

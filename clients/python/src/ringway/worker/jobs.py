@@ -14,6 +14,7 @@ import socket
 import struct
 import sys
 from _thread import RLock
+from contextvars import Context
 from typing import TYPE_CHECKING, Any
 
 from ringway.core import held
@@ -87,7 +88,7 @@ class Worker:
             if count and buffer[count - 1] != END:  # long jobs come in several packets
                 begun += buffer[:count]
             elif count:
-                self._work(decode(str(begun + buffer[:count], "utf-8"))[0])
+                Context().run(self._work, decode(str(begun + buffer[:count], "utf-8"))[0])
                 begun = b""
         raise signals.postponed[0]
 
