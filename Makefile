@@ -9,7 +9,7 @@ MAKEFLAGS += --no-print-directory
 .PHONY: sim chaos fuzz python django bridge
 .PHONY: check coverage
 .PHONY: format build built lint pytest docs examples quick instructions proto generated
-.PHONY: programs test-others bridge-build bridge-test django-test contract
+.PHONY: programs test-others bridge-build bridge-test django-test contract pytest-versions
 
 RINGWAY ?= cargo run --release --package ringway --
 # What follows the verb: make serve ARGS="--shards 2"
@@ -239,6 +239,9 @@ bridge-test:
 # The Python client with the program that the tests have built.
 pytest:
 	@RINGWAY=$(TARGET)/debug/ringway scripts/python.sh
+
+pytest-versions:
+	@RINGWAY=$(TARGET)/debug/ringway scripts/python-versions.sh
 
 contract: built ## the same cases with the workers of all languages: make contract ARGS="-k go"
 	@scripts/contract.sh $(ARGS)

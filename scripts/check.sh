@@ -33,7 +33,7 @@ beside=$!
 with=scripts/bare.sh steps test || failed=yes
 steps test-slow test-drivers test-others || failed=yes
 steps pytest & python=$!
-steps quick django-test || failed=yes
+steps quick django-test pytest-versions || failed=yes
 wait $python || failed=yes
 wait $beside || failed=yes
 [[ -z $failed ]] || { echo "check: FAILED after $SECONDS s"; exit 1; }

@@ -5,15 +5,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Prints the first interpreter that really runs: the shims of pyenv exist for all its versions.
-find_python() {
-  local python is_fit='import ensurepip, sys; sys.exit(sys.version_info < (3, 12))'
-  for python in "$@"; do
-    if "$python" -c "$is_fit" 2>/dev/null; then echo "$python" && return; fi
-  done
-  return 1
-}
-
 scripts/setup.sh python
 if [[ ! -x ${RINGWAY:-} ]]; then
   scripts/setup.sh build
@@ -23,19 +14,10 @@ fi
 RINGWAY=$(realpath "$RINGWAY")
 export RINGWAY
 
-environment=$PWD/target/django conda=$PWD/target/django-python
+environment=$PWD/target/django
 [[ -z ${PYTHON:-} ]] || environment+=-$(command -v "$PYTHON" | cksum | cut -d' ' -f1)
 if ! "$environment/bin/python" -m pip --version &>/dev/null; then
-  found=(python3 python3.{12..19} "${PYENV_ROOT:-$HOME/.pyenv}"/versions/3.*/bin/python3)
-  python=${PYTHON:-$(find_python "${found[@]}" "$conda/bin/python3" || true)}
-  if [[ -z $python ]] && command -v micromamba >/dev/null; then
-    micromamba create --quiet -y -p "$conda" -c conda-forge python=3.13
-    python=$conda/bin/python3
-  fi
-  if ! find_python "$python" >/dev/null; then
-    echo "Django 6 needs Python 3.12 or newer with venv: install that, or micromamba" >&2
-    exit 1
-  fi
+  python=${PYTHON:-$(scripts/interpreter.sh 3.13 3.12 3.14)}
   "$python" -m venv --clear "$environment"
 fi
 PATH=$environment/bin:$PATH

@@ -30,6 +30,48 @@ def test_a_job_that_would_be_refused_raises_before_the_commit(project: Project, 
     assert queue.stat()["puts"] == 1
 
 
+def test_a_put_waits_for_its_transaction_by_default(project: Project, shop: Any) -> None:
+    project.configure()
+    app = ringway.Tasks(f"{project.prefix}default", project.address)
+    plain: Any = app.task(name="plain")(lambda: None)
+    for put in (shop.turn.enqueue, plain.put, lambda: app.put_many([plain.prepare()])[0]):
+        before = app.queue.stat()["puts"]
+        with suppress(KeyError), transaction.atomic():
+            put()
+            raise KeyError
+        with transaction.atomic():
+            kept = put()
+            assert app.queue.stat()["puts"] == before
+        assert (app.queue.stat()["puts"], app.job(kept.id).state()) == (before + 1, "waiting")
+    with transaction.atomic():
+        assert plain.options(on_commit=False).put().state() == "waiting"
+
+
+def test_a_wait_within_the_transaction_raises(project: Project) -> None:
+    app = ringway.Tasks(f"{project.prefix}default", project.address)
+    plain: Any = app.task(name="plain")(lambda: None)
+    earlier, other = plain.options(id="again").put(), plain.put()
+    earlier.cancel()
+    with transaction.atomic():
+        job = plain.options(id="again").put()
+        for ask in (job.result, job.state, job.cancel, app.job("again").wait):
+            with pytest.raises(ringway.NoSuchJob, match="when its transaction commits"):
+                ask()
+        assert other.state() == "waiting"
+    assert job.state() == "waiting"
+
+
+def test_by_default_a_put_ignores_the_transaction_of_a_test(project: Project) -> None:
+    app = ringway.Tasks(f"{project.prefix}default", project.address)
+    plain: Any = app.task(name="plain")(lambda: None)
+    case: Any = test.TestCase
+    blocks = case._enter_atomics()
+    try:
+        assert plain.put().state() == "waiting"
+    finally:
+        case._rollback_atomics(blocks)
+
+
 def test_a_failed_put_does_not_stop_the_others(project: Project, shop: Any) -> None:
     project.configure(on_commit=True)
     project.client.declare(f"{project.prefix}mails").pause("puts")

@@ -6,21 +6,30 @@ error, and the last put of the transaction raises it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import sys
+from collections.abc import Callable, Iterable
 from importlib import import_module
 from itertools import count
 from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
-from ringway.errors import ConnectFailed, DeadlineExceeded, Fate, InvalidArgument, RingwayError
+from ringway.errors import (
+    ConnectFailed,
+    DeadlineExceeded,
+    Fate,
+    InvalidArgument,
+    NoSuchJob,
+    RingwayError,
+)
 
 if TYPE_CHECKING:
     from ringway.putting import NewJob
     from ringway.tasks import Tasks
 
-OnCommit = bool | str | Callable[[Callable[[], None]], object]
+OnCommit = bool | str | Callable[[Callable[[], None]], object] | None
 """Whether a put waits for a commit: of Django's default database, of Django's database with this
-alias, or of any transaction for which this function registers a callback."""
+alias, or of any transaction for which this function registers a callback. With None it waits if
+any database of Django has an open transaction."""
 
 stand_ins: list[Callable[[Any], None]] = []
 """The last of these gets the database of each put that waits, to stand in for the commit that the
@@ -28,7 +37,7 @@ transaction of a unit test never has."""
 
 
 def put_after_commit(
-    on_commit: OnCommit, app: Tasks, jobs: Sequence[NewJob], store: Callable[[], None]
+    on_commit: OnCommit, app: Tasks, jobs: Iterable[NewJob], store: Callable[[], None]
 ) -> None:
     """Calls ``store`` when the current transaction is committed, or at once if there is none.
 
@@ -38,14 +47,18 @@ def put_after_commit(
         _check(app, jobs)
         on_commit(store)
         return
-    database = _database(on_commit) if on_commit else None
+    database = None
+    if on_commit is None:
+        database = next(iter(_in_transactions()), None)
+    elif on_commit:
+        database = _database(on_commit)
     # Without a connection Django would connect first, and so fail while the database is down.
     if database is None or (database.connection is None and not database.in_atomic_block):
         store()
     elif not database.in_atomic_block:
         database.on_commit(store)
     else:
-        _check(app, jobs)
+        _check(app, jobs := list(jobs))
         earlier = (it for _, it, _ in reversed(database.run_on_commit) if isinstance(it, LatePut))
         commit = next((it.commit for it in earlier), None) or _Commit()
         database.on_commit(LatePut(commit, app, [job.id for job in jobs], store))
@@ -53,7 +66,36 @@ def put_after_commit(
             stand_ins[-1](database)
 
 
-def _check(app: Tasks, jobs: Sequence[NewJob]) -> None:
+def refuse_uncommitted(id: str) -> None:
+    """Raises for a job whose put waits for this thread's transaction. A wait would never end, or
+    find an earlier job with the id."""
+    for database in _in_transactions():
+        puts = (it for _, it, _ in database.run_on_commit if isinstance(it, LatePut))
+        if any(put.waits_with(id) for put in puts):
+            raise NoSuchJob(
+                f"the job {id!r} is put when its transaction commits: ask for it after the"
+                " transaction, or put it with on_commit=False"
+            )
+
+
+def is_only_in_test(database: Any) -> bool:
+    """Whether its only transaction is that of a ``TestCase``, which never commits."""
+    blocks = getattr(database, "atomic_blocks", ())
+    is_of_test = all(getattr(block, "_from_testcase", False) for block in blocks)
+    return bool(blocks) and is_of_test and not database.needs_rollback
+
+
+def _in_transactions() -> list[Any]:
+    """Django's databases with an atomic block in this thread, the default one first."""
+    connections = getattr(sys.modules.get("django.db"), "connections", None)
+    if connections is None or not sys.modules["django.conf"].settings.configured:
+        return []
+    used = connections.all(initialized_only=True)
+    found = (it for it in used if it.in_atomic_block and not is_only_in_test(it))
+    return sorted(found, key=lambda it: it.alias != "default")
+
+
+def _check(app: Tasks, jobs: Iterable[NewJob]) -> None:
     outlet = app.outlet()
     for job in jobs:
         outlet.check(job)
@@ -119,6 +161,10 @@ class LatePut:
             commit.errors += failed.items()
         if commit.errors and not any(number > self._number for number in commit.waiting):
             commit.report()
+
+    def waits_with(self, id: str) -> bool:
+        """Whether it has yet to store a job with this id."""
+        return id in self._ids and self._number in self.commit.waiting
 
     def _attempt(self) -> None:
         if outage := self.commit.outages.get(self._app):  # each job would wait for as long again

@@ -20,7 +20,7 @@ from weakref import WeakSet
 from ringway import hooks
 from ringway.commits import OnCommit as OnCommit
 from ringway.commits import put_after_commit
-from ringway.core import arguments
+from ringway.core import arguments, hints
 from ringway.core.annotations import Annotations, is_step
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.calls import LimitedCall, read_call, task_in, write_call, write_result
@@ -88,7 +88,8 @@ class Tasks:
     Each process connects at its first put, with ``address`` and further arguments of
     :func:`ringway.connect`. If the queue tracks no jobs then, and the user may change that, it
     begins to keep their outcomes for ``track``. With ``track=None`` the queue stays as it is.
-    ``on_commit`` is the default of :meth:`Task.options`.
+    ``on_commit`` is the default of :meth:`Task.options`. Without it, a put within a transaction of
+    Django waits for the commit.
     """
 
     def __init__(
@@ -97,7 +98,7 @@ class Tasks:
         address: str | None = None,
         *,
         track: Seconds | str | None = "1d",
-        on_commit: OnCommit = False,
+        on_commit: OnCommit = None,
         **connection: Any,
     ) -> None:
         self.name = arguments.name(queue, "queue")
@@ -203,7 +204,7 @@ class Tasks:
         both = zip(prepared, handles, strict=True)
         for on_commit, alike in groupby(both, lambda pair: pair[0].on_commit):
             pairs = list(alike)
-            put_after_commit(on_commit, self, [job.new for job, _ in pairs], partial(store, pairs))
+            put_after_commit(on_commit, self, (job.new for job, _ in pairs), partial(store, pairs))
         return handles
 
     async def aput_many(self, jobs: Iterable[PreparedJob[T]]) -> list[aio.JobHandle[T]]:
@@ -347,7 +348,7 @@ class Task(Generic[P, R, T]):
         self.retries = retries
         self._function = function
         # A decorator may supply arguments, so those of the inner function do not count.
-        self._signature = inspect.signature(function, follow_wrapped=False)
+        self._signature = hints.signature(function, follow_wrapped=False)
         self._fitting: set[tuple[object, ...]] = set()
         """The numbers and names of arguments that have fitted the signature."""
         self._annotations = Annotations(function, name)
@@ -392,7 +393,7 @@ class Task(Generic[P, R, T]):
         ttl: Seconds | str | None = None,
         priority: int = 0,
         key: Text | None = None,
-        on_commit: OnCommit | None = None,
+        on_commit: OnCommit = None,
         timeout: Seconds | str | None = None,
         on_failure: Task[..., Any, Any] | str | None = None,
         keep_earlier: bool = False,
@@ -401,8 +402,8 @@ class Task(Generic[P, R, T]):
 
         With ``on_commit``, the job is stored after the commit of the current transaction, and not
         after a rollback. It is True for Django's default database, the alias of another one, or a
-        function that gets a callback and calls it after the commit. ``timeout`` and ``on_failure``
-        replace those of :meth:`Tasks.task`.
+        function that gets a callback and calls it after the commit. False stores it at once.
+        ``timeout`` and ``on_failure`` replace those of :meth:`Tasks.task`.
         """
         tenant = None if tenant is None else arguments.label(tenant, "tenant")
         attributes: dict[str, Any] = dict(delay=delay, at=at, ttl=ttl, priority=priority, key=key)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from secrets import randbits
 from typing import Any, Generic, Protocol, TypeVar
 
+from ringway.commits import refuse_uncommitted
 from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds
 from ringway.core.control import JobDetails, JobState, read_job
@@ -95,6 +96,7 @@ class JobHandle(Generic[T_co]):
 
         :class:`ringway.DeadlineExceeded` after ``timeout`` seconds; the job then continues.
         """
+        refuse_uncommitted(self.id)
         waiting, token, found = Waiting(timeout), randbits(64), False
         while True:
             wait_ms, limit = waiting.next_request()
@@ -150,6 +152,7 @@ class JobHandle(Generic[T_co]):
         await self._ask("delete")
 
     async def _ask(self, name: str, timeout: Timeout = None) -> JobDetails:
+        refuse_uncommitted(self.id)
         if name != "show" and (self.task or self.tenant or self._found_in):
             await self._ask("show", timeout)
         return self._check(read_job(await self._queue.control(name, self.id, timeout)))

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from secrets import randbits
 from typing import Any, Generic, Protocol, TypeVar
 
+from ringway.commits import refuse_uncommitted
 from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds
 from ringway.core.control import JobDetails, JobState, read_job
@@ -96,6 +97,7 @@ class JobHandle(Generic[T_co]):
 
         :class:`ringway.DeadlineExceeded` after ``timeout`` seconds; the job then continues.
         """
+        refuse_uncommitted(self.id)
         waiting, token, found = Waiting(timeout), randbits(64), False
         while True:
             wait_ms, limit = waiting.next_request()
@@ -151,6 +153,7 @@ class JobHandle(Generic[T_co]):
         self._ask("delete")
 
     def _ask(self, name: str, timeout: Timeout = None) -> JobDetails:
+        refuse_uncommitted(self.id)
         if name != "show" and (self.task or self.tenant or self._found_in):
             self._ask("show", timeout)
         return self._check(read_job(self._queue.control(name, self.id, timeout)))

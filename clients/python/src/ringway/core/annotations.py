@@ -8,23 +8,22 @@ is. Only a model validates its fields.
 
 from __future__ import annotations
 
-import dataclasses
 import inspect
 import json
-import sys
 import typing
 from collections import abc
 from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
-from functools import cache, cached_property
+from functools import cached_property
 from time import monotonic
-from types import SimpleNamespace, UnionType
+from types import UnionType
 from typing import Any, get_args, get_origin
 
 from ringway.core import models, scalars, typed
 from ringway.core.failures import FailedJob
 from ringway.core.flows import SUFFIX
+from ringway.core.hints import behind_alias, of_fields, of_parameters, substituted
 from ringway.core.job import REPLY_TO, CannotRun, Job, RatherElsewhere
 
 Path = tuple[str | int, ...]
@@ -82,12 +81,8 @@ class Annotations:
 
     @cached_property
     def _evaluated(self) -> tuple[inspect.Signature, dict[str, Any]]:
-        try:
-            signature = inspect.signature(self._function)
-        except ValueError:
-            return inspect.Signature(), {}
-        names = getattr(inspect.unwrap(self._function), "__globals__", {})
-        hints = {name: _hint(it.annotation, names) for name, it in signature.parameters.items()}
+        signature, written = of_parameters(self._function)
+        hints = {name: behind_alias(it) for name, it in written.items()}
         return signature, {name: it for name, it in hints.items() if it is str or not _is_plain(it)}
 
 
@@ -104,6 +99,7 @@ class _Conversion:
         """A value with the type of a hint. Raises ValueError if a model refuses it."""
         if type(value) not in _JSON or value is None:  # the table of types has converted it
             return value
+        hint = behind_alias(hint)
         kind, parts = get_origin(hint) or hint, get_args(hint)
         if hasattr(hint, "__supertype__"):  # a NewType
             return self.of(value, hint.__supertype__, path, keeps_tuples)
@@ -135,7 +131,7 @@ class _Conversion:
 
     def _of_union(self, value: Any, hints: tuple[Any, ...], path: Path, keeps_tuples: bool) -> Any:
         """The first type that fits without a loss, unless the value has one of the types."""
-        if type(value) in hints:
+        if type(value) in map(behind_alias, hints):
             return value
         errors: list[ValueError] = []
         earlier, results = self.losses, []
@@ -161,7 +157,7 @@ class _Conversion:
         if kind is FailedJob:
             return FailedJob.of(value)
         given = dict(zip(getattr(kind, "__parameters__", ()), parts, strict=False))
-        hints = {name: _substituted(hint, given) for name, hint in _field_hints(kind).items()}
+        hints = {name: substituted(hint, given) for name, hint in of_fields(kind).items()}
         if type(value) is dict and hasattr(kind, "__dataclass_fields__"):
             unknown = value.keys() - typed.attribute_names(kind)
             self.losses += [f"{kind.__name__} has no field {name}" for name in unknown]
@@ -185,6 +181,7 @@ class _Conversion:
         """JSON has only texts as keys."""
         if not self._is_step:
             return key
+        hint = behind_alias(hint)
         is_enum = isinstance(hint, type) and issubclass(hint, Enum)
         converted = self.of(key, hint, ())
         if converted is key and type(key) is str and (is_enum or hint in (int, float, bool)):
@@ -208,37 +205,10 @@ class _Conversion:
         return json.loads(self._payload, parse_float=str)
 
 
-def _substituted(hint: Any, given: dict[Any, Any]) -> Any:
-    """The hint of a field of a generic class, with the arguments of that class."""
-    if isinstance(hint, typing.TypeVar):
-        return given.get(hint, Any)
-    variables = getattr(hint, "__parameters__", ()) if given and get_args(hint) else ()
-    return hint[tuple(given.get(it, Any) for it in variables)] if variables else hint
-
-
-def _hint(annotation: Any, names: dict[str, Any]) -> Any:
-    """An evaluated annotation, or Any if it has a name that exists only for type checkers."""
-    try:
-        holder = SimpleNamespace(__annotations__={"it": annotation})
-        return typing.get_type_hints(holder, names, {})["it"]
-    except Exception:
-        return Any
-
-
-@cache
-def _field_hints(kind: type) -> dict[str, Any]:
-    """Those of a dataclass, a named tuple or a TypedDict."""
-    if not (dataclasses.is_dataclass(kind) or issubclass(kind, tuple | dict)):
-        return {}
-    return {
-        name: _hint(annotation, getattr(sys.modules.get(base.__module__), "__dict__", {}))
-        for base in reversed(kind.__mro__)
-        for name, annotation in inspect.get_annotations(base).items()
-    }
-
-
 def _is_plain(hint: Any) -> bool:
     """Whether a hint converts nothing. Most tasks have only such hints, and skip all this."""
+    if behind_alias(hint) is not hint:  # it may contain itself
+        return False
     if parts := get_args(hint):
         has_keys = get_origin(hint) in _MAPPINGS and parts[0] is not str
         return (

@@ -130,10 +130,8 @@ class RingwayBackend(BaseTaskBackend):
             change(result, enqueued_at=moment(history.enqueued))
             task_enqueued.send(type(self), task_result=result)
 
-        if self.checked.on_commit:
-            put_after_commit(self.checked.on_commit, queue, [new_job()], store)
-        else:
-            store()
+        # The job is built twice only if its put waits.
+        put_after_commit(self.checked.on_commit, queue, (it() for it in [new_job]), store)
         return result
 
     def get_result(self, result_id: str) -> TaskResult[..., Any]:

@@ -28,7 +28,7 @@ class Options:
     connection: tuple[tuple[str, Any], ...] = field(repr=False)
     """These may have a token."""
     retries: int
-    on_commit: bool | str
+    on_commit: bool | str | None
     track_seconds: float
     prefix: str
     imports: tuple[str, ...]
@@ -48,8 +48,8 @@ def read_options(given: Mapping[str, Any]) -> Options:
         raise InvalidArgument(
             f"there is no option {unknown[0]!r}: use {', '.join(CONNECTION + OWN)}"
         )
-    on_commit, imports = given.get("on_commit", False), given.get("imports", ())
-    if not isinstance(on_commit, bool | str):
+    on_commit, imports = given.get("on_commit"), given.get("imports", ())
+    if not isinstance(on_commit, bool | str | None):
         raise InvalidArgument(f"on_commit is {on_commit!r}: pass True, False or a database's alias")
     if isinstance(imports, str) or not isinstance(imports, Iterable):
         raise InvalidArgument(f"imports is {imports!r}: pass a list of the names of modules")

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from ringway.commits import LatePut
+from ringway.commits import LatePut, is_only_in_test
 from ringway.testing.threads import outside_of_loop
 from ringway.worker.databases import DJANGO
 
@@ -34,7 +34,7 @@ class Commits:
 
     def catch_up(self) -> None:
         """Django reports the end of no inner block, so the pool calls this whenever it is used."""
-        due = [(put, it) for put, it in self._puts.items() if _is_only_in_test(it)]
+        due = [(put, it) for put, it in self._puts.items() if is_only_in_test(it)]
         for put, _ in due:
             del self._puts[put]
         for put, database in due:
@@ -47,12 +47,12 @@ def committing() -> Iterator[None]:
     """Calls the callbacks that a task leaves with ``transaction.on_commit``, as a worker would."""
     is_set_up = DJANGO in sys.modules and sys.modules["django.conf"].settings.configured
     databases = sys.modules[DJANGO].connections.all(initialized_only=True) if is_set_up else ()
-    starts = {it: len(it.run_on_commit) for it in databases if _is_only_in_test(it)}
+    starts = {it: len(it.run_on_commit) for it in databases if is_only_in_test(it)}
     try:
         yield
     finally:
         for database, start in starts.items():
-            while _is_only_in_test(database) and len(database.run_on_commit) > start:
+            while is_only_in_test(database) and len(database.run_on_commit) > start:
                 _, call, is_robust = database.run_on_commit.pop(start)
                 try:
                     call()
@@ -61,9 +61,3 @@ def committing() -> Iterator[None]:
                         del database.run_on_commit[start:]
                         raise
                     log.exception("a callback of on_commit() failed")
-
-
-def _is_only_in_test(database: Any) -> bool:
-    blocks = getattr(database, "atomic_blocks", ())
-    is_of_test = all(getattr(block, "_from_testcase", False) for block in blocks)
-    return bool(blocks) and is_of_test and not database.needs_rollback
