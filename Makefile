@@ -213,6 +213,7 @@ format:
 
 lint:
 	cargo clippy --workspace --all-targets --quiet -- -D warnings
+	cargo clippy --package ringway-client --quiet -- -D warnings # without its features
 
 docs:
 	RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" \

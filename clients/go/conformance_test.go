@@ -230,8 +230,11 @@ func (r *runner) settle(s step) (ringway.Settlement, error) {
 
 func (s step) messages() (messages []ringway.Message) {
 	options := []ringway.PutOption{
-		ringway.Key(s.Key), ringway.DedupID(s.ID), ringway.Priority(s.Priority),
+		ringway.Key(s.Key), ringway.Priority(s.Priority),
 		ringway.Delay(stretched(s.DelayMS)),
+	}
+	if s.ID != "" {
+		options = append(options, ringway.DedupID(s.ID))
 	}
 	if s.TTLMS > 0 {
 		options = append(options, ringway.TTL(stretched(s.TTLMS)))

@@ -81,8 +81,9 @@ func (h *heldJobs) addJob(id string, job heldJob) {
 	defer h.mu.Unlock()
 	if h.added++; h.byID == nil || h.added > h.kept+settledJobsMax {
 		kept := map[string][]heldJob{}
+		isGone := func(job heldJob) bool { return job.isOver() || job.ledger.isAbandoned() }
 		for id, jobs := range h.byID {
-			if jobs = slices.DeleteFunc(jobs, heldJob.isOver); len(jobs) > 0 {
+			if jobs = slices.DeleteFunc(jobs, isGone); len(jobs) > 0 {
 				kept[id] = jobs
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -117,7 +118,7 @@ func TestAClientCannotPutARedrivenJobOfItsDelivery(t *testing.T) {
 	q := must(client.Declare(ctx, newName(), ringway.QueueLease(time.Hour)))(t)
 	must(q.Bind(ctx, q.Name()+".>"))(t)
 	put(ctx, t, q, "", id)
-	must(must(q.Take(ctx, 1))(t).Reject(ctx))(t)
+	must(must(q.Take(ctx, 1))(t).Reject(ctx, 0))(t)
 	var d *ringway.Delivery
 	for d == nil || len(d.Messages) == 0 {
 		must(q.Redrive(ctx))(t)
@@ -126,7 +127,7 @@ func TestAClientCannotPutARedrivenJobOfItsDelivery(t *testing.T) {
 	for _, err := range repeatAll(ctx, client, q.Name(), nil, id) {
 		is(t, err, ringway.ErrConflict)
 	}
-	must(d.Ack(ctx))(t)
+	must(d.Ack(ctx, 0))(t)
 }
 
 func TestTheIDOfAHeldJobIsFreeWhenTheJobHasFinishedInItsOwnGroup(t *testing.T) {
@@ -153,4 +154,28 @@ func TestAClientForgetsTheJobsThatItHasSettled(t *testing.T) {
 		takeAll(ctx, t, q, len(batch))
 	}
 	equal(t, client.HeldIDs() < 3000, true)
+}
+
+func TestAnEmptyIDIsRefused(t *testing.T) {
+	ctx := begin(t)
+	for _, id := range []ringway.PutOption{ringway.JobID(""), ringway.DedupID("")} {
+		is(t, errorOf(declare(ctx, t).Put(ctx, nil, id)), ringway.ErrInvalidOption)
+	}
+}
+
+func TestAPushedJobIsNotLostToItsPutAfterARestart(t *testing.T) {
+	ctx, id := begin(t), ringway.JobID("own")
+	server := serve(t, withData...)
+	q := must(connect(t, server.Address).Declare(ctx, "jobs", ringway.QueueLease(time.Hour)))(t)
+	put(ctx, t, q, "", id)
+	d := must(must(q.Subscribe(ctx, 1))(t).Next(ctx))(t)
+	put(ctx, t, q, "stores the lease")
+	server.Stop(syscall.SIGKILL)
+	check(t, server.Start())
+	until(ctx, t, "the client is back", func() bool { return errorOf(q.Stats(ctx)) == nil })
+	refusal := errorOf(q.Put(ctx, nil, id))
+	// On a busy host the lease may have ended by now. Then the job is delivered again.
+	if errorOf(d.AckAll(ctx)) == nil {
+		is(t, refusal, ringway.ErrConflict)
+	}
 }

@@ -189,13 +189,19 @@ func (l *ledger) eachLocked(spans []span, visit func(index int, it *standing)) {
 	}
 }
 
-// mayHold returns true unless a message is known to have left the lease.
+// mayHold returns true unless the server has said that a message has left the lease. A restart
+// lets a lease outlast its time and its connection.
 func (l *ledger) mayHold(index int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	it := l.standings[index]
-	return it.settled == wayNone && !it.isMissed && time.Since(l.began) < l.length &&
-		!isClosed(l.subscribed)
+	return l.standings[index].settled == wayNone && !l.standings[index].isMissed
+}
+
+// isAbandoned returns true if the time of the lease has long passed.
+func (l *ledger) isAbandoned() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return time.Since(l.began) > l.length+10*time.Minute
 }
 
 // renew notes the new time of the lease, which is 0 if it is not known.

@@ -75,6 +75,9 @@ func Key(key string) PutOption { return func(m *Message) { m.text(wire.TagKey, k
 // [QueueDedup]. The client repeats such a put after a lost reply. Another message with this id
 // fails with [ErrConflict].
 func DedupID(id string) PutOption {
+	if id == "" {
+		return refused("a deduplication id is not empty")
+	}
 	its := hasDedupID
 	if strings.HasPrefix(id, "ringway-after-") {
 		its |= namesOutcome
@@ -130,10 +133,11 @@ func KeepEarlier() PutOption { return label(headerKeepEarlier, "1") }
 // context of the job's [Handler], or through the client whose [Delivery] has the job.
 // Only the ids that the server assigns begin with "@".
 func JobID(id string) PutOption {
+	if id == "" {
+		return refused("the id of a job is not empty")
+	}
 	if strings.HasPrefix(id, "@") {
-		return func(m *Message) {
-			m.err = refusal(ErrInvalidOption, "only the server gives ids that begin with '@'")
-		}
+		return refused("only the server gives ids that begin with '@'")
 	}
 	return label(headerID, id)
 }
@@ -170,6 +174,11 @@ func Timeout(d time.Duration) PutOption {
 // OnFailure names a task. If this job fails for good, even with its process, the server puts a job
 // for that task into the same queue. [Record.FailedJob] reads it.
 func OnFailure(task string) PutOption { return label(headerOnFailure, task) }
+
+// refused is an option that makes its put fail.
+func refused(why string) PutOption {
+	return func(m *Message) { m.err = refusal(ErrInvalidOption, "%s", why) }
+}
 
 func label(name, value string) PutOption {
 	return func(m *Message) {

@@ -132,7 +132,7 @@ func (c *Client) Declare(ctx context.Context, name string, options ...QueueOptio
 	id, err := q.declare(ctx, values)
 	if updates && refusedWith(err, ErrConflict) {
 		if id, err = q.declare(ctx, nil); err == nil {
-			err = q.alter(ctx, id, values)
+			err = q.update(ctx, id, values)
 		}
 	}
 	before := q.found.Load()

@@ -169,7 +169,8 @@ func (q *Queue) resolveConflict(ctx context.Context, r recipe) error {
 	return err
 }
 
-func (q *Queue) alter(ctx context.Context, id uint64, options map[string]any) error {
+// update changes the options of a declaration with [QueueUpdate].
+func (q *Queue) update(ctx context.Context, id uint64, options map[string]any) error {
 	r := &request{kind: wire.Control, body: wire.NewBody(id), partition: wire.PartitionOf(id)}
-	return q.client.doJSON(ctx, r, "alter", options, nil)
+	return q.client.doJSON(ctx, r, "update", options, nil)
 }

@@ -24,7 +24,7 @@ tokio::task_local! {
     pub(crate) static HELD: String;
 }
 
-/// Returns the value of the header for a message of a queue or part. All values are equally long.
+/// Returns the value of the header for a message of a queue. All values are equally long.
 pub(crate) fn value(sequence: u64, queue: QueueId) -> String {
     format!("{sequence:020} #{:020}", queue.0)
 }

@@ -321,7 +321,7 @@ impl Queues {
         let ask = Ask::Declare(Declare::new(name, options.clone()));
         match self.control_of::<Defined>(self.session.partition_of(name), &ask).await {
             Err(why) if updates && why.code == Code::Conflict => {
-                self.control::<Defined>(name, &Ask::Alter(options)).await.map(|_| false)
+                self.control::<Defined>(name, &Ask::Update(options)).await.map(|_| false)
             }
             defined => Ok(defined?.created),
         }

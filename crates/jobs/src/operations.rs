@@ -50,6 +50,7 @@ operations! {
     // Creating or changing the queue needs more: only its shard knows whether that happens.
     Ask::Declare(_) => "declare", ANY, AGAIN, Some("declare");
     Ask::Alter(_) => "alter", ADMIN, AGAIN, Some("alter");
+    Ask::Update(_) => "update", ADMIN, AGAIN, Some("alter");
     Ask::Options {} => "options", ANY, AGAIN, None;
     Ask::Configure(_) => "configure", ADMIN, AGAIN, Some("configure");
     Ask::Controls {} => "controls", ANY, AGAIN, None;

@@ -21,6 +21,9 @@ pub enum Ask {
     Declare(Declare),
     /// Changes the options that are given: all or none. Reply: [`Defined`].
     Alter(Patch),
+    /// Like `Alter`, for a declaration with `update`. It leaves the features that were altered
+    /// since the same declaration.
+    Update(Patch),
     /// Returns all options. Reply: [`Defined`].
     Options {},
     /// Changes the controls that are given, and keeps the remaining ones. Reply: [`Controls`].

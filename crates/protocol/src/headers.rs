@@ -50,7 +50,7 @@ pub const KEEP_EARLIER: &str = "ringway-keep-earlier";
 
 /// The header with which a worker names a message that it holds, as `SEQUENCE QUEUE`, so that its
 /// put is not dropped as a repeat of that message. `QUEUE` is a name, or `#` and the id of the
-/// queue or part, which survives a rename. The server removes the header.
+/// queue, which survives a rename. The server removes the header.
 pub const HOLDS: &str = "ringway-holds";
 
 /// The header with the deduplication id that a message had before it died or was moved.

@@ -94,7 +94,7 @@ impl Route {
             Ask::Postpone(job) => Self::Lease(LeaseId(job.lease)),
             Ask::Refuse(job) => Self::Lease(LeaseId(job.lease)),
             Ask::Handlers(named) => Self::Lease(LeaseId(named.lease)),
-            Ask::Alter(_) => Self::AllParts,
+            Ask::Alter(_) | Ask::Update(_) => Self::AllParts,
             Ask::Configure(_) | Ask::Jobs(_) | Ask::Show(_) | Ask::Wait(_) => {
                 Self::Refused(NOT_SPREAD)
             }

@@ -65,7 +65,7 @@ impl<W: World> Shard<W> {
                 stores.of(home).note_parts(home, order, &parts);
             }
             self.performer.spreads.remove(home);
-            self.performer.spreads.insert(Spread { parts, order });
+            self.performer.add_spread(Spread { parts, order });
         }
         new
     }

@@ -1,5 +1,6 @@
 //! A put is dropped only if it repeats an earlier one, and nothing implicit replaces a choice.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use ringway_client::{Batch, Options, QueueOptions};
@@ -40,6 +41,12 @@ fn a_known_id_with_other_content_is_refused_also_after_a_restart() {
             assert_eq!(put(tea().header("milk", "yes")), CONFLICT);
             assert_eq!(put(NewMessage::new("tee").header("size", "1")), CONFLICT);
             assert_eq!(put(NewMessage::new("tee").keep_earlier()), Ok(true));
+            for (value, result) in [("True", Ok(true)), ("false", CONFLICT), ("", CONFLICT)] {
+                assert_eq!(
+                    put(NewMessage::new("tee").header("ringway-keep-earlier", value)),
+                    result
+                );
+            }
             let words = ["put", queue, "--raw", flag, "long"];
             let codes = [1, 1, 2].map(|last| server.queue_with_input(&words, &long(last)).code);
             assert_eq!(codes, [0, 0, 1].map(Some));
@@ -95,10 +102,12 @@ fn a_worker_cannot_lose_the_job_that_it_puts_again() {
 fn a_client_names_the_messages_of_its_deliveries_on_every_path() {
     let server = serve();
     let (worker, other) = (server.client(), server.client());
-    let job = || NewMessage::new("tea").key("k").deduplication_id("7");
-    let mut batch = Batch::default();
-    batch.add(&job()).expect("it fits");
-    for (name, spread) in [("plain", 0), ("wide", 2)] {
+    let mut parts = BTreeSet::new();
+    for (number, spread) in [0, 2, 2, 2, 2, 2, 2].into_iter().enumerate() {
+        let name = &format!("q{number}");
+        let job = || NewMessage::new("tea").key(name.clone()).deduplication_id("7");
+        let mut batch = Batch::default();
+        batch.add(&job()).expect("it fits");
         let options = QueueOptions { spread, ..Default::default() };
         let id = worker.declare(name, Some(options)).expect("declared");
         worker.bind(id, name).expect("bound");
@@ -112,9 +121,44 @@ fn a_client_names_the_messages_of_its_deliveries_on_every_path() {
         sender.send(&job()).expect("gathered");
         assert_eq!(sender.flush().map_err(|it| it.code()), Err(Some(Code::Conflict)));
         assert_eq!(outcome(&other, name, job()), Ok(true));
+        let sequence = taken.message(0).expect("it has one").sequence;
+        let elsewhere = job().header(HOLDS, format!("{sequence} #{}", id.0 + 1));
+        assert_eq!(outcome(&other, name, elsewhere), Ok(true));
+        parts.insert(sequence >> 52);
         worker.ack(&taken, &[taken.all()]).expect("settled");
         assert_eq!(outcome(&worker, name, job()), Ok(true));
     }
+    assert_eq!(parts.len(), 2);
+}
+
+#[test]
+fn a_conflict_in_a_sender_refuses_only_its_message() {
+    let server = serve();
+    let client = server.client();
+    let sender = client.sender(client.declare("q", None).expect("declared"));
+    for number in 0..100 {
+        let id = (number - usize::from(number % 10 == 5)).to_string();
+        sender.send(&NewMessage::new(number.to_string()).deduplication_id(id)).expect("gathered");
+    }
+    assert_eq!(sender.flush().map_err(|it| it.code()), Err(Some(Code::Conflict)));
+    assert_eq!(messages(&client, "q"), 90);
+}
+
+#[test]
+fn a_declaration_undoes_no_choice_of_an_operator() {
+    let server = serve();
+    let rate_and_lease = |line: &str| {
+        command(&server, &format!("queue {line}")).well();
+        let client = server.client();
+        let options = client.options_of(client.open("q").expect("it exists")).expect("described");
+        ["rate", "lease_ms"].map(|name| options.get(name).expect("it has all").to_string())
+    };
+    let [declared, _] = rate_and_lease("declare q --rate 10/s --lease 1m");
+    let [altered, _] = rate_and_lease("alter q --rate 1/s");
+    assert_ne!(altered, declared);
+    let updated = rate_and_lease("declare q --rate 10/s --lease 2m --update");
+    assert_eq!(updated, [altered.clone(), "120000".into()]);
+    assert_ne!(rate_and_lease("declare q --rate 20/s --lease 3m --update")[0], altered);
 }
 
 #[test]

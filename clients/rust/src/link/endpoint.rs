@@ -125,7 +125,6 @@ impl<L: Link> Endpoint<L> {
     fn note_dataset(&self, dataset: Option<u64>) {
         let before = std::mem::replace(&mut self.state.hosts.known().dataset, dataset);
         if before.zip(dataset).is_some_and(|(before, now)| before != now) {
-            #[cfg(feature = "tokio")]
             log::warn!(
                 "another server answers at {}, or the server has restarted without its data",
                 self.address

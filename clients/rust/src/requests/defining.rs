@@ -55,7 +55,8 @@ client_methods! {
         let (queue, created) = match self.declare_with(name, options).await {
             Err(error) if error.code() == Some(Code::Conflict) => {
                 let found = self.declare_new(name, None).await?;
-                self.alter_with(found.0, options).await.map(|_| found)?
+                let defined: Defined = self.control(found.0, Ask::Update(options.clone())).await?;
+                self.remember_options(&defined, options).map(|()| found)?
             }
             declared => declared?,
         };

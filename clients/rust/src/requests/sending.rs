@@ -179,20 +179,24 @@ impl<L: Link> Batcher<L> {
         }
     }
 
-    /// Puts a batch that is too large for its queue as several smaller ones.
+    /// Puts a refused batch as several smaller ones, so that only its culprits fail. Returns the
+    /// first error.
     async fn put_in_parts(&self, batch: &Batch) -> Result<(), Error> {
         let stacked = |batch: &Batch| {
             let [early, late] = batch.split_at(batch.count() / 2);
             [late, early]
         };
-        let mut left = Vec::from(stacked(batch));
+        let (mut left, mut outcome) = (Vec::from(stacked(batch)), Ok(()));
         while let Some(batch) = left.pop() {
             match self.hub.put_batch(self.queue, &batch).await {
-                Err(error) if is_too_large(&error, &batch) => left.extend(stacked(&batch)),
-                placed => placed.map(|_| ())?,
+                Err(error) if may_fit_in_parts(&error, &batch) => left.extend(stacked(&batch)),
+                Err(error) if error.code() != Some(Code::Conflict) => {
+                    return outcome.and(Err(error));
+                }
+                placed => outcome = outcome.and(placed.map(|_| ())),
             }
         }
-        Ok(())
+        outcome
     }
 
     /// Ends the sender after its messages were sent and answered.
@@ -208,8 +212,8 @@ impl<L: Link> Batcher<L> {
 }
 
 /// Whether smaller batches may be accepted after a refusal.
-fn is_too_large(error: &Error, batch: &Batch) -> bool {
-    error.code() == Some(Code::TooLarge) && batch.count() > 1
+fn may_fit_in_parts(error: &Error, batch: &Batch) -> bool {
+    matches!(error.code(), Some(Code::TooLarge | Code::Conflict)) && batch.count() > 1
 }
 
 /// Waits for replies, and sends the messages that were added meanwhile.
@@ -219,7 +223,7 @@ async fn collect_replies<L: Link>(batcher: Arc<Batcher<L>>) {
         let begun = (begun, hub.put_deadline());
         let placed = hub.put_addressed(queue, addressed, &batch, begun).await;
         let outcome = match placed {
-            Err(error) if is_too_large(&error, &batch) => batcher.put_in_parts(&batch).await,
+            Err(error) if may_fit_in_parts(&error, &batch) => batcher.put_in_parts(&batch).await,
             placed => placed.map(|_| ()),
         };
         let mut state = batcher.state();

@@ -89,6 +89,18 @@ impl Store {
         Ok(self.resolve(name, old, patch)?.after_alteration(old).with_choices(patch))
     }
 
+    /// Returns the definition that a queue has after a declaration with `update`, without changing
+    /// anything.
+    pub fn resolve_update(
+        &self,
+        name: &QueueName,
+        old: &Definition,
+        patch: &Patch,
+    ) -> Result<Definition, Refused> {
+        let patch = &old.without_superseded(&self.resolve(name, old, patch)?, patch);
+        Ok(self.resolve(name, old, patch)?.after_declaration(old).with_choices(patch))
+    }
+
     /// Returns true if a declaration can still give the queue other options. A consumer that starts
     /// before its application creates the queue with the defaults, and waits for its first message.
     pub fn awaits_options(&self, id: QueueId) -> bool {

@@ -40,7 +40,9 @@ impl Store {
         QueueName::check(name.as_bytes())?;
         let queue = self.catalog.get_mut(id)?;
         if let Ok(index) = queue.groups.named(name) {
-            if queue.groups.at(index).flags() != flags {
+            // An application has to start also while an operator has paused its group.
+            let known = queue.groups.at(index).flags();
+            if known.single_active != flags.single_active || flags.paused && !known.paused {
                 let sentence = "the group exists with other flags: alter it, or delete it first";
                 return Err(Rejection::new(Code::Conflict, sentence));
             }

@@ -67,6 +67,13 @@ impl Store {
         self.note_spread(queue.slot() as u32, order, parts);
     }
 
+    /// Tells a later part of a spread queue the id by which clients know it.
+    pub fn note_whole(&mut self, part: QueueId, whole: QueueId) {
+        if let Ok(part) = self.catalog.get_mut(part) {
+            part.rare().whole = Some(whole);
+        }
+    }
+
     /// Notes that a spread queue has only the parts in `left`, because its other parts are deleted.
     pub fn note_parts_gone(&mut self, queue: QueueId, order: SpreadOrder, left: &[QueueId]) {
         if self.catalog.get(queue).is_ok() {

@@ -118,6 +118,8 @@ pub(crate) struct Rare {
     pub stirred: bool,
     /// The facts about the queue that every shard of the plane needs.
     pub known_to_plane: KnownToPlane,
+    /// For a later part of a spread queue, the id of that queue. This is not stored.
+    pub whole: Option<QueueId>,
     /// Messages that purges have taken out of cursors and not ended yet. A message counts once for
     /// each group that had it.
     pub purging: u64,

@@ -222,7 +222,7 @@ impl<'a> Change<'a> {
                 performer.spreads.remove(queue);
             }
             Change::Spread { order, parts } => {
-                performer.spreads.insert(spread_of(order, parts));
+                performer.add_spread(spread_of(order, parts));
             }
         }
     }

@@ -124,6 +124,7 @@ impl Performer {
             Ask::Summary {} => return Ok(to_json(&store.summary(queue, now)?)),
             Ask::Declare(declare) => return self.patch(user, &Patching::Declare(declare)),
             Ask::Alter(patch) => return self.patch(user, &Patching::Alter(queue, patch)),
+            Ask::Update(patch) => return self.patch(user, &Patching::Update(queue, patch)),
             Ask::Options {} => return Ok(self.defined(queue, false)?),
             Ask::Configure(controls) => {
                 self.patch(user, &Patching::Alter(queue, (&controls).into()))?;
@@ -182,7 +183,8 @@ impl Performer {
     /// Checks the conditions of a request other than the permission for its queue.
     fn may_control(&self, user: UserId, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
         // These decide later whether they record anything new.
-        let checks_itself = matches!(ask, Ask::Declare(_) | Ask::Alter(_) | Ask::Move(_));
+        let checks_itself =
+            matches!(ask, Ask::Declare(_) | Ask::Alter(_) | Ask::Update(_) | Ask::Move(_));
         let changes_state = Operation::of_control(ask).audit.is_some();
         if changes_state && !checks_itself && self.stores.journal().has_old_readers() {
             return Err(OLD_HOSTS);
@@ -234,7 +236,7 @@ impl Performer {
             Ask::Queue(OfQueue::StartMove(order)) => {
                 self.spend(2 * to_json(order).len(), SHED_PUTS_PERCENT)
             }
-            Ask::Alter(_) | Ask::Configure(_) | Ask::Queue(OfQueue::Define(_)) => {
+            Ask::Alter(_) | Ask::Update(_) | Ask::Configure(_) | Ask::Queue(OfQueue::Define(_)) => {
                 self.check_disk(Shortage::Changes)
             }
             _ => Ok(()),

@@ -18,15 +18,17 @@ use crate::queue::journal::AGEING_FORMAT;
 pub(crate) enum Patching {
     Declare(Declare),
     Alter(QueueId, Patch),
+    Update(QueueId, Patch),
 }
 
 impl Patching {
     pub fn of(frame: Frame<'_>) -> Option<Self> {
-        key_of(frame).filter(|key| key == "declare" || key == "alter")?;
+        key_of(frame).filter(|key| key == "declare" || key == "alter" || key == "update")?;
         let Ok(Request::Control { queue, ask }) = Request::decode(frame) else { return None };
         match from_json(ask).ok()? {
             Ask::Declare(declare) => Some(Self::Declare(declare)),
             Ask::Alter(patch) => Some(Self::Alter(queue, patch)),
+            Ask::Update(patch) => Some(Self::Update(queue, patch)),
             _ => None,
         }
     }
@@ -37,15 +39,16 @@ impl Performer {
     pub(super) fn patch(&mut self, user: UserId, request: &Patching) -> Result<String, Refused> {
         let new = self.resolve(user, request)?;
         let (queue, created) = match request {
-            Patching::Alter(queue, _) => (*queue, false),
+            Patching::Alter(queue, _) | Patching::Update(queue, _) => (*queue, false),
             Patching::Declare(Declare { name, .. }) => match self.stores.open(name) {
                 Ok(queue) => (queue, false),
                 Err(_) => self.declare(name, Some(new.options))?,
             },
         };
         self.stores.of(queue).define(queue, new, self.now)?;
-        let (Patching::Alter(_, patch) | Patching::Declare(Declare { options: patch, .. })) =
-            request;
+        let (Patching::Alter(_, patch)
+        | Patching::Update(_, patch)
+        | Patching::Declare(Declare { options: patch, .. })) = request;
         self.stores.of(queue).note_named(queue, Some(patch))?;
         let restores = matches!(request, Patching::Declare(it) if it.restores);
         if !restores && ["messages_max", "bytes_max"].iter().any(|name| patch.get(name).is_some()) {
@@ -106,7 +109,7 @@ impl Performer {
     pub(crate) fn patches_parts(&self, request: &Patching) -> bool {
         let (queue, patch) = match request {
             Patching::Declare(it) => (self.stores.open(&it.name).ok(), &it.options),
-            Patching::Alter(queue, patch) => (Some(*queue), patch),
+            Patching::Alter(queue, patch) | Patching::Update(queue, patch) => (Some(*queue), patch),
         };
         if queue.is_some_and(|queue| self.stays_whole(queue)) {
             return false;
@@ -144,10 +147,15 @@ impl Performer {
     /// Returns the definition that a request leads to, if the user may give it. Changes nothing.
     pub(crate) fn resolve(&self, user: UserId, request: &Patching) -> Result<Definition, Refused> {
         let (name, old, new) = match request {
-            Patching::Alter(queue, patch) => {
+            Patching::Alter(queue, patch) | Patching::Update(queue, patch) => {
                 let (store, old) = (self.stores.get(*queue), self.definition(*queue)?);
                 let name = store.name(*queue)?;
-                let new = store.resolve_alteration(&QueueName::new(name)?, &old, patch)?;
+                let new = match request {
+                    Patching::Update(..) => {
+                        store.resolve_update(&QueueName::new(name)?, &old, patch)
+                    }
+                    _ => store.resolve_alteration(&QueueName::new(name)?, &old, patch),
+                }?;
                 (name, Some(old), new)
             }
             Patching::Declare(declare @ Declare { name, options, restores, .. }) => {

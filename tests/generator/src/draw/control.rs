@@ -30,7 +30,7 @@ impl Draw<'_> {
                 let restores = self.chance.once_in(10);
                 json!({ "name": self.queue.name, "options": self.patch(), "restores": restores })
             }
-            "alter" => json!(self.patch()),
+            "alter" | "update" => json!(self.patch()),
             "configure" => {
                 let names = ["rate", "concurrency", "tenant_rate", "track_ms", "dead_letters"];
                 let name = self.chance.pick(&names);

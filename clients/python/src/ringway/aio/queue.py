@@ -233,8 +233,10 @@ class Queue(Source, Scheduled):
 
     async def alter(self, **changes: Unpack[OptionValues]) -> None:
         """Changes the given options and controls of the queue: all or none."""
-        patch = patch_of(changes)
-        _answered(await self.ask(lambda queue: requests.patch(queue, "alter", patch)))
+        await self._change("alter", patch_of(changes))
+
+    async def _change(self, way: str, patch: dict[str, Any]) -> None:
+        _answered(await self.ask(lambda queue: requests.patch(queue, way, patch)))
         self._remember_options(patch)
         await self.describe()
 
@@ -468,7 +470,7 @@ class Queue(Source, Scheduled):
             await self.declare(patch)
         except Conflict:
             await self.declare({})
-            await self.alter(**values_of(patch))
+            await self._change("update", patch)
         self._setup.updated.update(only(patch, features=False))
 
     def _remember_options(self, patch: dict[str, Any]) -> None:

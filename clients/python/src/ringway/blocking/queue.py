@@ -234,8 +234,10 @@ class Queue(Source, Scheduled):
 
     def alter(self, **changes: Unpack[OptionValues]) -> None:
         """Changes the given options and controls of the queue: all or none."""
-        patch = patch_of(changes)
-        _answered(self.ask(lambda queue: requests.patch(queue, "alter", patch)))
+        self._change("alter", patch_of(changes))
+
+    def _change(self, way: str, patch: dict[str, Any]) -> None:
+        _answered(self.ask(lambda queue: requests.patch(queue, way, patch)))
         self._remember_options(patch)
         self.describe()
 
@@ -469,7 +471,7 @@ class Queue(Source, Scheduled):
             self.declare(patch)
         except Conflict:
             self.declare({})
-            self.alter(**values_of(patch))
+            self._change("update", patch)
         self._setup.updated.update(only(patch, features=False))
 
     def _remember_options(self, patch: dict[str, Any]) -> None:

@@ -111,10 +111,9 @@ class Lease:
         return position in self._tried
 
     def may_hold(self, position: int) -> bool:
-        """Whether a message is not known to have left the lease."""
-        is_in_time = self.is_pushed or monotonic() - self.began < self.seconds
-        is_open = position in self.open and position not in self.missed
-        return is_open and is_in_time and not self.lost
+        """Whether the server has not said that a message has left the lease. A restart lets a
+        lease outlast its time and its connection."""
+        return position in self.open and position not in self.missed
 
     def may_be_acknowledged(self, position: int) -> bool:
         """Whether the program has not tried to settle a message in another way."""

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use ringway_protocol::record::{self, FORMER_DEDUP_ID, HOLDS, SENDER};
 use ringway_protocol::request::Put;
-use ringway_protocol::{Code, QueueName, Record, Rejection, Tags};
+use ringway_protocol::{Code, QueueId, QueueName, Record, Rejection, Tags};
 
 use super::repeats::keeps_earlier;
 use crate::log::logs::{SCHEDULED, priority_of};
@@ -67,10 +67,15 @@ impl Traces<'_> {
 
 /// Reads a value of [`HOLDS`]. Returns its sequence if it names this queue.
 fn sequence_in(value: &[u8], queue: &Queue) -> Result<Option<u64>, Rejection> {
+    // A part that has not been told its queue yet would rather refuse a put than lose a job.
+    let whole = match queue.logs.part_number() {
+        0 => Some(queue.id),
+        _ => queue.known_rare().and_then(|rare| rare.whole),
+    };
     let read = || {
         let (sequence, name) = str::from_utf8(value).ok()?.split_once(' ')?;
         let is_here = match name.strip_prefix('#') {
-            Some(id) => id.parse::<u64>().ok()? == queue.id.0,
+            Some(id) => id.parse().map(|id| whole.is_none_or(|it| it == QueueId(id))).ok()?,
             None => QueueName::check(name.as_bytes()).ok()? == queue.name.as_str(),
         };
         Some(is_here.then_some(sequence.parse().ok()?))

@@ -128,7 +128,7 @@ impl Queue {
 
 /// Returns true if a message is to be dropped for an earlier one with its id, whatever that is.
 pub(crate) fn keeps_earlier(record: &Record<'_>) -> bool {
-    record.header(KEEP_EARLIER).is_some()
+    record.header(KEEP_EARLIER).is_some_and(|it| it == b"1" || it.eq_ignore_ascii_case(b"true"))
 }
 
 /// Returns the records without the options of their put. A consumer may pass on its headers.

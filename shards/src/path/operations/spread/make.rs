@@ -88,7 +88,9 @@ impl Runner<'_> {
                 self.alter_spread(asked, self.performer.stores.open(&it.name)?, new)
             }
             (Ok(new), Patching::Declare(it)) => self.declare_spread(asked, &it.name, new.options),
-            (Ok(new), Patching::Alter(queue, _)) => self.alter_spread(asked, *queue, new),
+            (Ok(new), Patching::Alter(queue, _) | Patching::Update(queue, _)) => {
+                self.alter_spread(asked, *queue, new)
+            }
             (Err(why), _) => {
                 self.performer.stats().refused.add(why.code, 1);
                 let why =

@@ -33,6 +33,7 @@ use ringway_protocol::name::part_of;
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, LeaseId, QueueId, Record, Rejection, SpreadOrder, Tags};
 
+use crate::path::perform::Performer;
 use crate::queue::NOT_SPREAD;
 use crate::queue::partitions::Partitions;
 
@@ -208,6 +209,19 @@ impl Spreads {
     pub fn turn(&mut self) -> usize {
         self.turn = self.turn.wrapping_add(1);
         self.turn
+    }
+}
+
+impl Performer {
+    /// Adds a spread queue to the table, and tells its parts on this shard.
+    pub(crate) fn add_spread(&mut self, spread: Spread) {
+        let partitions = self.stores.partitions();
+        for part in &spread.parts[1..] {
+            if partitions.shard_of(*part) == self.shard {
+                self.stores.of(*part).note_whole(*part, spread.parts[0]);
+            }
+        }
+        self.spreads.insert(spread);
     }
 }
 

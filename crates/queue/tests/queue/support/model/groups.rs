@@ -17,7 +17,9 @@ impl Model {
         let known = self.queue(number).groups.get(&name);
         let known = known.map(|group| (group.paused, group.single_active));
         match (words.word(0), known) {
-            ("create", Some(known)) if known == flags => Ok(Outcome::text("exists")),
+            ("create", Some(known)) if known == flags || known == (true, flags.1) => {
+                Ok(Outcome::text("exists"))
+            }
             ("create", Some(_)) => Err("Conflict"),
             ("create", None) => {
                 super::admit::check_name(&name)?;
