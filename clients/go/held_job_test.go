@@ -121,7 +121,8 @@ func TestAClientCannotPutARedrivenJobOfItsDelivery(t *testing.T) {
 	must(must(q.Take(ctx, 1))(t).Reject(ctx, 0))(t)
 	var d *ringway.Delivery
 	for d == nil || len(d.Messages) == 0 {
-		must(q.Redrive(ctx))(t)
+		_, _, err := q.Redrive(ctx)
+		check(t, err)
 		d = must(q.Take(ctx, 1))(t)
 	}
 	for _, err := range repeatAll(ctx, client, q.Name(), nil, id) {

@@ -126,13 +126,19 @@ func TestAPutWithoutAReplyIsRepeatedOnlyWithAnID(t *testing.T) {
 				watched := declare(ctx, t)
 				var network network
 				q := connect(t, shared.Address, network.option()).Queue(watched.Name())
+				named := func(id string) []ringway.PutOption {
+					if id == "" {
+						return nil
+					}
+					return []ringway.PutOption{ringway.DedupID(id)}
+				}
 				send := func(id string) error {
-					return errorOf(q.Put(ctx, nil, ringway.DedupID(id)))
+					return errorOf(q.Put(ctx, nil, named(id)...))
 				}
 				if isCall {
 					work(ctx, t, watched, 1, echo)
 					send = func(id string) error {
-						return errorOf(q.Call(ctx, nil, ringway.DedupID(id)))
+						return errorOf(q.Call(ctx, nil, named(id)...))
 					}
 				}
 				check(t, send(""))

@@ -132,7 +132,7 @@ func (c *Client) Declare(ctx context.Context, name string, options ...QueueOptio
 	id, err := q.declare(ctx, values)
 	if updates && refusedWith(err, ErrConflict) {
 		if id, err = q.declare(ctx, nil); err == nil {
-			err = q.update(ctx, id, values)
+			err = q.change(ctx, id, "update", values)
 		}
 	}
 	before := q.found.Load()

@@ -141,7 +141,7 @@ func (q *Queue) restore(ctx context.Context, id uint64, saved recipe) (_ uint64,
 			}
 		}
 	} else if len(saved.options) > 0 {
-		err = q.alter(ctx, id, saved.options)
+		err = q.change(ctx, id, "alter", saved.options)
 	}
 	switch {
 	case id == 0 && refusedWith(err, ErrForbidden):
@@ -169,8 +169,8 @@ func (q *Queue) resolveConflict(ctx context.Context, r recipe) error {
 	return err
 }
 
-// update changes the options of a declaration with [QueueUpdate].
-func (q *Queue) update(ctx context.Context, id uint64, options map[string]any) error {
+// change sends options as an "alter", or as the "update" of a declaration.
+func (q *Queue) change(ctx context.Context, id uint64, way string, options map[string]any) error {
 	r := &request{kind: wire.Control, body: wire.NewBody(id), partition: wire.PartitionOf(id)}
-	return q.client.doJSON(ctx, r, "update", options, nil)
+	return q.client.doJSON(ctx, r, way, options, nil)
 }
