@@ -225,11 +225,13 @@ def test_a_put_outside_of_a_transaction_needs_no_database(project: Project, shop
     assert transaction.get_connection().connection is None
 
 
-def test_a_put_waits_for_the_commit(project: Project, shop: Any) -> None:
-    project.configure(on_commit=True)
+@pytest.mark.parametrize("options", [{}, {"on_commit": True}], ids=["default", "chosen"])
+def test_a_put_waits_for_the_commit(project: Project, shop: Any, options: dict[str, Any]) -> None:
+    project.configure(**options)
     app = ringway.Tasks(f"{project.prefix}default", project.address)
     plain: Any = app.task(name="plain")(lambda: None)
-    for put in (shop.turn.enqueue, plain.options(on_commit=True).put):
+    task = plain.options(**options)
+    for put in (shop.turn.enqueue, task.put, lambda: app.put_many([task.prepare()])[0]):
         before = app.queue.stat()["puts"]
         with suppress(KeyError), transaction.atomic():
             put()
@@ -242,6 +244,8 @@ def test_a_put_waits_for_the_commit(project: Project, shop: Any) -> None:
             assert app.queue.stat()["puts"] == before
         assert (app.queue.stat()["puts"], app.job(kept.id).state()) == (before + 1, "waiting")
         assert app.job(put().id).state() == "waiting"
+    with transaction.atomic():
+        assert plain.options(on_commit=False).put().state() == "waiting"
 
 
 @pytest.mark.parametrize(

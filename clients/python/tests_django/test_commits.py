@@ -30,23 +30,6 @@ def test_a_job_that_would_be_refused_raises_before_the_commit(project: Project, 
     assert queue.stat()["puts"] == 1
 
 
-def test_a_put_waits_for_its_transaction_by_default(project: Project, shop: Any) -> None:
-    project.configure()
-    app = ringway.Tasks(f"{project.prefix}default", project.address)
-    plain: Any = app.task(name="plain")(lambda: None)
-    for put in (shop.turn.enqueue, plain.put, lambda: app.put_many([plain.prepare()])[0]):
-        before = app.queue.stat()["puts"]
-        with suppress(KeyError), transaction.atomic():
-            put()
-            raise KeyError
-        with transaction.atomic():
-            kept = put()
-            assert app.queue.stat()["puts"] == before
-        assert (app.queue.stat()["puts"], app.job(kept.id).state()) == (before + 1, "waiting")
-    with transaction.atomic():
-        assert plain.options(on_commit=False).put().state() == "waiting"
-
-
 def test_a_wait_within_the_transaction_raises(project: Project) -> None:
     app = ringway.Tasks(f"{project.prefix}default", project.address)
     plain: Any = app.task(name="plain")(lambda: None)

@@ -11,10 +11,6 @@ use ringway_simulator::shards_under_test::WEIGH;
 /// Further seeds follow the first ones until each operation has been carried out.
 const SEEDS: Range<u64> = 30..150;
 
-/// This seed fails, and the cause is not known: an instance of a workflow changes while a
-/// `complete` of an unknown step is refused.
-const UNEXPLAINED: u64 = 2;
-
 /// A second greeting is always refused, and a client closes its connection in place of a goodbye.
 const NEVER_DONE: [Operation; 2] = [Operation::Frame(Kind::Greet), Operation::Frame(Kind::Goodbye)];
 
@@ -24,7 +20,7 @@ fn no_request_stops_the_server_or_its_next_start() {
     let options = Options { requests: true, ..Options::default() };
     let mut refused = BTreeSet::from_iter(Operation::all().filter(|it| !NEVER_DONE.contains(it)));
     let mut reports = Vec::new();
-    for seed in (0..SEEDS.end).filter(|seed| *seed != UNEXPLAINED) {
+    for seed in 0..SEEDS.end {
         let report = run(seed, options).unwrap_or_else(|failure| panic!("{failure}"));
         refused.retain(|it| !report.operations.contains(it));
         reports.push(report);
