@@ -39,7 +39,7 @@ pub enum Work {
     /// `module:function` of Python, in an interpreter of its own for each worker if `fresh`.
     /// The variables let the function connect to the server of the pool.
     Python { target: String, fresh: bool, variables: Vec<(&'static str, OsString)> },
-    /// A program with its arguments, for the jobs of a queue.
+    /// A program with its arguments.
     Program { words: Vec<OsString> },
 }
 

@@ -55,9 +55,8 @@ impl Store {
             return Ok(self.resolve(name, &defaults, patch)?.with_choices(patch));
         };
         let old = self.definition_of(id)?;
-        let patch = &old.without_superseded(&self.resolve(name, &old, patch)?, patch);
-        let new = self.resolve(name, &old, patch)?.after_declaration(&old);
-        let new = if may_alter { new.with_choices(patch) } else { new };
+        let (new, patch) = self.redeclared(name, &old, patch)?;
+        let new = if may_alter { new.with_choices(&patch) } else { new };
         let mut unlifted = old.clone();
         unlifted.options = before_lift(self.catalog.get(id)?);
         // Released programs rely on a declaration that changes features.
@@ -97,8 +96,18 @@ impl Store {
         old: &Definition,
         patch: &Patch,
     ) -> Result<Definition, Refused> {
-        let patch = &old.without_superseded(&self.resolve(name, old, patch)?, patch);
-        Ok(self.resolve(name, old, patch)?.after_declaration(old).with_choices(patch))
+        self.redeclared(name, old, patch).map(|(new, patch)| new.with_choices(&patch))
+    }
+
+    /// Returns a definition with the values of a declaration, and those of them that have counted.
+    fn redeclared(
+        &self,
+        name: &QueueName,
+        old: &Definition,
+        patch: &Patch,
+    ) -> Result<(Definition, Patch), Refused> {
+        let patch = old.without_superseded(&self.resolve(name, old, patch)?, patch);
+        Ok((self.resolve(name, old, &patch)?.after_declaration(old), patch))
     }
 
     /// Returns true if a declaration can still give the queue other options. A consumer that starts
