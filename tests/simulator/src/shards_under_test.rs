@@ -206,6 +206,17 @@ impl ShardsUnderTest {
         stores.flat_map(|(at, store)| store.facts().into_iter().map(move |it| (at, it))).collect()
     }
 
+    /// The number of packed instances, and for each workflow the numbers of instances by state.
+    pub fn instances(&mut self) -> (usize, Vec<String>) {
+        let stores = self.shards.iter_mut().flat_map(|shard| shard.stores().iter());
+        let all = Vec::from_iter(stores.flat_map(|store| store.workflows()).map(|it| it.1));
+        let packed = all.iter().map(|it| it.records().count()).sum();
+        (
+            packed,
+            all.iter().map(|it| format!("{:?}", it.list("", &Default::default()).counts)).collect(),
+        )
+    }
+
     /// Leaves no free room on the disk of the data directory, or gives the room back.
     pub fn fill_disk(&self, is_full: bool) {
         if let Storage::Data(data) = &self.storage {
