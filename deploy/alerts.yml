@@ -45,6 +45,10 @@ groups:
         expr: ringway:attention{cause="workers_fail"}
         for: 5m
         annotations: *entry
+      - alert: RingwayDeployFailed
+        expr: ringway:attention{cause="deploy_failed"}
+        for: 5m
+        annotations: *entry
       - alert: RingwayQueueStuck
         expr: ringway:attention{cause=~"stuck|messages_expire"}
         for: 10m

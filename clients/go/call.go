@@ -23,9 +23,9 @@ func (e *JobFailedError) Error() string { return "ringway: the job has failed: "
 // Call puts a job and waits for its result. If the job fails for good, the error is a
 // [JobFailedError].
 //
-// Give the context a deadline: a job that no worker has begun by then never runs. If the context is
-// cancelled, the job is removed unless it is running. For this, a job without a [JobID] gets one.
-// An error of the context does not say whether the job has run.
+// A job that no worker has begun when the context or the program ends never runs. It gets an id
+// unless it has a [JobID]. An error of the context does not say whether the job has run. An error
+// of the handler ends the call, unless [AttemptsMax], the pool or the queue allow more attempts.
 //
 // In the queue of a workflow, the end of the context cancels the instance: steps that have begun
 // run to their end, and no other step begins. An instance of [Workflow.Start] outlives its caller.
@@ -34,13 +34,31 @@ func (e *JobFailedError) Error() string { return "ringway: the job has failed: "
 // error matches [ErrOutcomeUnknown] and [ErrNoSuchQueue]. A lost reply to the put is handled as in
 // [Queue.Put], so it never stores the job twice.
 func (q *Queue) Call(ctx context.Context, payload []byte, options ...PutOption) ([]byte, error) {
-	return q.CallWithProgress(ctx, payload, nil, options...)
+	return q.CallWithParts(ctx, payload, nil, options...)
 }
 
-// CallWithProgress is like [Queue.Call], and passes each [Job.Progress] to a function in the
-// goroutine of the caller. Messages are dropped while 256 of them wait for that function.
+// CallWithProgress is like [Queue.CallWithParts], for a function that needs only the bytes.
 func (q *Queue) CallWithProgress(
 	ctx context.Context, payload []byte, progress func(message []byte), options ...PutOption,
+) ([]byte, error) {
+	if progress == nil {
+		return q.Call(ctx, payload, options...)
+	}
+	return q.CallWithParts(ctx, payload, func(it Part) { progress(it.Payload) }, options...)
+}
+
+// Part is what a job has sent with [Job.Progress].
+type Part struct {
+	// Payload has the bytes.
+	Payload []byte
+	// Attempt is that of the job, from 1. A further attempt sends its progress anew.
+	Attempt int
+}
+
+// CallWithParts is like [Queue.Call], and passes each [Job.Progress] to a function in the goroutine
+// of the caller. The call fails with [ErrTooLarge] if 64 MiB wait for that function.
+func (q *Queue) CallWithParts(
+	ctx context.Context, payload []byte, progress func(Part), options ...PutOption,
 ) ([]byte, error) {
 	found, err := q.find(ctx, nil)
 	if err != nil {
@@ -65,12 +83,10 @@ func (q *Queue) CallWithProgress(
 	}
 	for {
 		select {
-		case message := <-c.progress:
-			progress(message)
+		case <-c.progressed:
+			c.passParts(progress)
 		case <-c.done:
-			for len(c.progress) > 0 {
-				progress(<-c.progress)
-			}
+			c.passParts(progress)
 			return c.result, c.err
 		case <-c.restarted:
 			if err := job.checkLost(ctx); err != nil && !isClosed(c.done) {
@@ -88,10 +104,13 @@ func (q *Queue) CallWithProgress(
 type call struct {
 	replies              *replyQueue
 	replyTo, correlation string
-	progress             chan []byte
-	done                 chan struct{}
-	result               []byte
-	err                  error
+	// parts wait for the caller, and need the lock of replies. progressed is nil if it wants none.
+	parts      []Part
+	partBytes  int
+	progressed chan struct{}
+	done       chan struct{}
+	result     []byte
+	err        error
 	// restarted is signalled when the server has lost the reply queue.
 	restarted chan struct{}
 }
@@ -167,10 +186,34 @@ func (r *replyQueue) add(hasProgress bool) *call {
 	c := &call{replies: r, replyTo: r.name, correlation: strconv.FormatUint(r.count, 36)}
 	c.done, c.restarted = make(chan struct{}), make(chan struct{}, 1)
 	if hasProgress {
-		c.progress = make(chan []byte, progressPending)
+		c.progressed = make(chan struct{}, 1)
 	}
 	r.calls[c.correlation] = c
 	return c
+}
+
+// addPart returns false if too many wait already.
+func (c *call) addPart(m *Record) bool {
+	if c.progressed == nil {
+		return true
+	}
+	attempt, _ := strconv.Atoi(m.Header(headerAttempt))
+	c.replies.mu.Lock()
+	defer c.replies.mu.Unlock()
+	c.parts = append(c.parts, Part{slices.Clone(m.Payload), max(attempt, 1)})
+	c.partBytes += len(m.Payload) + 32
+	signal(c.progressed)
+	return c.partBytes <= answerBytesMax
+}
+
+func (c *call) passParts(progress func(Part)) {
+	c.replies.mu.Lock()
+	parts := c.parts
+	c.parts, c.partBytes = nil, 0
+	c.replies.mu.Unlock()
+	for _, part := range parts {
+		progress(part)
+	}
 }
 
 func (c *call) end() {
@@ -323,11 +366,10 @@ func (a *answers) pass(ctx context.Context, d *Delivery, m *Record) error {
 	case err != nil:
 		c.result, c.err = nil, err
 	case part == "progress":
-		select {
-		case c.progress <- m.Payload:
-		default:
+		if c.addPart(m) {
+			return nil
 		}
-		return nil
+		c.result, c.err = nil, refusal(ErrTooLarge, "the progress arrives faster than it is read")
 	case part == "failed":
 		c.result, c.err = nil, &JobFailedError{string(m.Payload)}
 	case len(c.result) > answerBytesMax:

@@ -24,19 +24,17 @@ type callJob struct {
 	isStored, isDoubted bool
 }
 
-// put stores the job. It gets an id if the context can end, so that it can be withdrawn then.
+// put stores the job, with an id unless its queue is spread.
 func (j *callJob) put(ctx context.Context, payload []byte, options []PutOption) error {
 	options = append(slices.Clip(options), Header(headerReplyTo, j.call.replyTo),
 		Header(headerCorrelation, j.call.correlation), Header(headerParts, "1"))
 	m, q := NewMessage(payload, options...), j.queue
 	if deadline, ok := ctx.Deadline(); ok {
 		m.expireAt(deadline)
+	} else if m.asRecord().attribute(wire.TagTTL) == nil {
+		m.number(wire.TagTTL, millis(callTTL))
 	}
-	if j.id = m.asRecord().ID(); j.id == "" && q.isWorkflow() {
-		j.id = m.asRecord().Key()
-	}
-	if j.id == "" && ctx.Done() != nil && j.found.Parts == 1 &&
-		!strings.HasSuffix(q.name, ".dead") {
+	if j.id = m.asRecord().ID(); j.id == "" && j.found.Parts == 1 && !strings.HasSuffix(q.name, ".dead") {
 		named := m
 		named.attributes = slices.Clip(m.attributes)
 		j.id, j.isGenerated = "call-"+randomName(), true
@@ -95,7 +93,7 @@ func (j *callJob) checkLost(ctx context.Context) error {
 // withdraw removes the job of an abandoned call in the background, unless it is running, and then
 // ends the call. It returns false if there is no job to remove.
 func (j *callJob) withdraw(cause error) bool {
-	if !j.isStored && !(j.isDoubted && j.isGenerated) {
+	if !j.isStored && !(j.isDoubted && (j.isGenerated || !j.queue.isWorkflow())) {
 		return false
 	}
 	c, level := j.queue.client, slog.LevelWarn
@@ -105,7 +103,7 @@ func (j *callJob) withdraw(cause error) bool {
 	c.cleanUp(func() {
 		defer j.call.end()
 		err := j.remove(c.ctx)
-		if err != nil && !refusedWith(err, ErrNoSuchJob, ErrNoSuchInstance, ErrNoSuchQueue) {
+		if err != nil && !refusedWith(err, ErrNoSuchInstance, ErrNoSuchQueue) {
 			c.config.logger.Log(c.ctx, level, "ringway: the job of an abandoned call may still run",
 				"queue", j.queue.name, "error", err)
 		}
@@ -114,19 +112,18 @@ func (j *callJob) withdraw(cause error) bool {
 }
 
 func (j *callJob) remove(ctx context.Context) error {
-	if j.id == "" {
-		_, err := j.removeMessage(ctx)
-		return err
-	}
-	cancel := j.cancelJob
-	if j.queue.isWorkflow() {
-		cancel = j.cancelInstance
+	if !j.queue.isWorkflow() || j.id == "" {
+		call := object{"reply_to": j.call.replyTo, "correlation": j.call.correlation}
+		if j.id != "" {
+			call["id"] = j.id
+		}
+		return j.queue.control(ctx, "withdraw", call, nil)
 	}
 	// A put without a reply may still be on its way.
 	for end := time.Now().Add(pauseMax); ; {
 		isLast := j.isStored || time.Now().After(end)
-		err := cancel(ctx)
-		if isLast || !refusedWith(err, ErrNoSuchJob, ErrNoSuchInstance) ||
+		err := j.cancelInstance(ctx)
+		if isLast || !refusedWith(err, ErrNoSuchInstance) ||
 			sleep(ctx, pauseMax) != nil {
 			return err
 		}
@@ -140,14 +137,6 @@ func (j *callJob) removeMessage(ctx context.Context) (bool, error) {
 	counts, err := parseNumber(j.queue.client.do(ctx,
 		&request{kind: wire.Remove, body: fields, partition: wire.PartitionOf(j.found.id)}))
 	return uint32(counts) > 0, err
-}
-
-func (j *callJob) cancelJob(ctx context.Context) error {
-	job, err := j.queue.Job(ctx, j.id)
-	if err == nil && job.State != JobRunning && !job.State.Finished() {
-		_, err = j.queue.CancelJob(ctx, j.id)
-	}
-	return err
 }
 
 // cancelInstance is needed after a deadline too, since steps do not inherit the time to live.

@@ -111,6 +111,8 @@ type verdicts struct {
 	wire.Settled
 	// isRepeat is true if the server may have got a copy of the request whose reply was lost.
 	isRepeat bool
+	// isLastRefusal is true if a job has failed because no pool can run it.
+	isLastRefusal bool
 }
 
 // handOut prepares a delivery for the program.

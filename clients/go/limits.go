@@ -121,10 +121,13 @@ const (
 	// The client looks for settled jobs among its held ones after at least so many new ones.
 	settledJobsMax = 1024
 
-	replyQueueIdle  = 5 * time.Minute
-	replyCredit     = 1024
-	progressPending = 256
-	answerBytesMax  = 64 << 20
+	replyQueueIdle = 5 * time.Minute
+	replyCredit    = 1024
+	// The bytes of a result, and of the progress that waits for its caller.
+	answerBytesMax = 64 << 20
+	// The time to live of a call without a deadline. The server looks for abandoned calls only among
+	// jobs that can expire.
+	callTTL = 365 * 24 * time.Hour
 )
 
 // The limits of [Queue.Work].
@@ -139,6 +142,8 @@ const (
 	// So many handlers that continue after that leave their places to other jobs.
 	abandonedMax = 256
 
+	// A delivery reports this lease if its jobs continue their sessions in this pool.
+	continuingLease = 43_199 * time.Second
 	// This lease time tells the server that a subscription is that of a pool whose jobs share a
 	// process, and which shows that it is alive. A server before version 6 knows only the second.
 	poolLease      = 43_199_997 * time.Millisecond

@@ -20,6 +20,7 @@ const (
 	headerReplyTo       = "ringway-reply-to"
 	headerCorrelation   = "ringway-correlation"
 	headerParts         = "ringway-parts"
+	headerAttempt       = "ringway-attempt"
 	headerPart          = "ringway-part"
 	headerKeepEarlier   = "ringway-keep-earlier"
 	headerHolds         = "ringway-holds"

@@ -173,6 +173,7 @@ func (d *Delivery) finish(ctx context.Context, index int, o outcome) (verdicts, 
 	if o.kind != outcomePostponed {
 		finished, err := d.send(ctx, wire.Finish, o.fields(d, span{index, 1}))
 		finished.isRepeat = finished.isRepeat || answer.isRepeat
+		finished.isLastRefusal = o.isRefusal && err == nil
 		return finished, err
 	}
 	var leased bool

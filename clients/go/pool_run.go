@@ -118,6 +118,7 @@ func (p *pool) newRun(f *feed, d *Delivery, index int) *run {
 			r.timeout = cmp.Or(time.Duration(ms)*time.Millisecond, r.timeout)
 		}
 		_, r.hasCaller = m.lookUp(headerReplyTo)
+		r.job.continuesSession = d.Lease == continuingLease && m.Session() != ""
 	}
 	r.mayBeLast = r.mayBeLast || m.Deliveries > 1
 	return r
@@ -365,6 +366,9 @@ func (r *run) begin(late bool) bool {
 func (r *run) announce(ctx context.Context, held *lease, fields object) (answer string, err error) {
 	fields["index"], fields["workers"] = held.index, len(r.pool.workers)
 	fields["attempts_max"] = r.attemptsMax
+	if r.pool.settings.movesSessions {
+		fields["moves_sessions"] = true
+	}
 	_, err = held.delivery.control(ctx, "begin", fields, &answer)
 	return answer, err
 }
@@ -411,7 +415,7 @@ func (r *run) conclude(o outcome) {
 		r.cancel(nil)
 	}
 	if o.kind == outcomeFailed && !o.isRefusal {
-		p.complain("ringway: a job has failed", "sequence", r.id.sequence, "error", string(o.text))
+		r.logFailure(o)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -427,22 +431,29 @@ func (r *run) conclude(o outcome) {
 	r.endLocked(o)
 }
 
+func (r *run) logFailure(o outcome) {
+	job := r.first.record()
+	r.pool.logger.Warn("ringway: a job has failed", "sequence", r.id.sequence, "id", job.ID(),
+		"attempt", job.Deliveries, "error", string(o.text))
+}
+
 // abandon lets a job fail whose handler has ignored the end of its time.
 func (r *run) abandon() {
 	p := r.pool
 	p.mu.Lock()
 	runs := r.stage == stageRunning
+	o := newOutcome(nil, fmt.Errorf("%w of %v", ErrJobTimeout, r.timeout))
 	if runs {
 		r.isAbandoned = true
 		p.abandoned++
 		signal(p.changed)
-		o := newOutcome(nil, fmt.Errorf("%w of %v", ErrJobTimeout, r.timeout))
 		p.workers[r.worker].note(o)
 		r.vacateLocked()
 		r.endLocked(o)
 	}
 	p.mu.Unlock()
 	if runs {
+		r.logFailure(o)
 		p.complain("ringway: a handler ignores its time limit, and keeps its goroutine",
 			"sequence", r.id.sequence)
 	}

@@ -168,12 +168,14 @@ func (r *run) settle() {
 		ended := r.noteLocked(held, answer.Count > 0, err)
 		next := r.outcome
 		p.mu.Unlock()
+		if answer.isLastRefusal {
+			r.logFailure(o)
+		}
 		if ended {
 			return
 		}
 		if o.kind == outcomeDone && next.kind == outcomeFailed {
-			p.complain("ringway: a job has failed",
-				"sequence", r.id.sequence, "error", string(next.text))
+			r.logFailure(next)
 		} else if err != nil && next.kind == o.kind && p.alive.Err() == nil {
 			p.complain("ringway: an outcome waits", "sequence", r.id.sequence, "error", err)
 			sleep(p.alive, pause)

@@ -24,7 +24,7 @@ type Record struct {
 // recordDetails is shared by the copies of a record, and never changes.
 type recordDetails struct {
 	attributes []byte
-	// trailer has the headers that a message of SQS has had behind its payload.
+	// trailer has the headers that a message of SQS or a step has had behind its payload.
 	trailer []byte
 }
 
@@ -110,7 +110,7 @@ func (r *Record) blob() blob {
 	return blob{fields.U64(), fields.U64()}
 }
 
-// trailerBytes returns how many of the stored bytes are headers of SQS.
+// trailerBytes returns how many of the stored bytes are headers.
 func (r *Record) trailerBytes(stored uint64) uint64 {
 	text, found := r.lookUp(headerTrailer)
 	if !found {

@@ -11,9 +11,8 @@ import (
 // that step was skipped, and in a job that a test has created itself. The error is [ErrInvalidName]
 // if the workflow has no such step, and [ErrConflict] if the step is not done.
 //
-// A message has the results of the steps in its `results` that are shorter than 1,000 bytes. For
-// any other step the client asks the server, which needs the permission to take from the queue of
-// the workflow.
+// A message has the results of the steps in its `results`. For any other step the client asks the
+// server, which needs the permission to take from the queue of the workflow.
 func (j *Job) StepResult(ctx context.Context, step string) ([]byte, error) {
 	if j.run == nil {
 		return nil, nil

@@ -19,16 +19,22 @@ var (
 
 // Handler does a job. Returning nil completes it. After an error or a panic the job runs again
 // later, and after its last attempt it becomes a dead letter. [Reject], [RetryAfter],
-// [Postpone] and [Refuse] choose otherwise.
+// [Postpone] and [Refuse] choose otherwise. A call has only one attempt, unless a limit of attempts
+// was set for it.
 type Handler func(ctx context.Context, job *Job) error
 
 // Job is one run of a message in a [Handler].
 type Job struct {
 	Record
 
-	run    *run
-	result []byte
+	run              *run
+	result           []byte
+	continuesSession bool
 }
+
+// ContinuesSession returns true if this pool has done the previous job of the job's session. Only
+// then is the state current that the program has kept of the session.
+func (j *Job) ContinuesSession() bool { return j.continuesSession }
 
 // SetResult sets the result, which goes to the job's caller or workflow when the handler returns
 // nil. It has up to 1 MB for a call, and 64 KiB otherwise. Do not change the bytes afterwards.
@@ -55,10 +61,11 @@ func (j *Job) Progress(ctx context.Context, message []byte) error {
 type WorkOption func(*workSettings)
 
 type workSettings struct {
-	group        string
-	attemptsMax  int
-	timeout      time.Duration
-	drainTimeout time.Duration
+	group         string
+	attemptsMax   int
+	timeout       time.Duration
+	drainTimeout  time.Duration
+	movesSessions bool
 }
 
 // WorkGroup works as a member of this group, instead of the group "default".
@@ -73,6 +80,10 @@ func WorkAttemptsMax(n int) WorkOption { return func(s *workSettings) { s.attemp
 // frees its key. Up to 256 handlers that still run do not count towards the concurrency, and
 // [Queue.Work] does not wait for any of them at its end.
 func WorkTimeout(d time.Duration) WorkOption { return func(s *workSettings) { s.timeout = d } }
+
+// WorkMoveSessions lets a session move to another pool after its job has waited a second for this
+// one. The handler then has to ask [Job.ContinuesSession] before it uses state that it has kept.
+func WorkMoveSessions() WorkOption { return func(s *workSettings) { s.movesSessions = true } }
 
 // DrainTimeout sets how long running jobs may continue after the context of [Queue.Work] has ended.
 // The default is 30 s.

@@ -890,6 +890,9 @@ pub struct CallPart {
     /// Whether it is a message about the progress.
     #[prost(bool, tag = "2")]
     pub is_progress: bool,
+    /// The attempt of the job that has sent it, from 1. A further attempt begins its progress again.
+    #[prost(uint32, tag = "3")]
+    pub attempt: u32,
 }
 /// Which payload to read.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

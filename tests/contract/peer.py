@@ -30,8 +30,13 @@ def alarm(failed: ringway.FailedJob) -> None:
 
 @app.task
 def run(id: str, does: str) -> None:
-    note("runs", id)
-    if does == "fail":
+    job = ringway.current_job()
+    note("runs", id + "+" * job.continues_session)
+    if does == "stream":
+        job.progress("one")
+        if job.deliveries > 1:
+            return job.progress("two")
+    if does in ("fail", "stream"):
         raise OSError("it has failed")
     if does == "reject":
         raise ringway.Reject("it was rejected")
@@ -41,7 +46,7 @@ def run(id: str, does: str) -> None:
     if does == "outlast":
         time.sleep(1)
     while does in ("wait", "obey") and not os.path.exists("open"):
-        if does == "obey" and ringway.current_job().cancelled:
+        if does == "obey" and job.cancelled:
             raise OSError("it was told to stop")
         time.sleep(0.02)
 
@@ -60,6 +65,17 @@ def put() -> None:
     task.options(id=STEP["put"], timeout=timeout, **options).put(*STEP["args"])
 
 
+def call() -> None:
+    words, payload = [STEP["call"]], json.dumps({"task": STEP["task"], "args": STEP["args"]})
+    options = {name: STEP[name] for name in ("session", "attempts") if name in STEP}
+    try:
+        for part in app.queue.call(payload, timeout=90, **options):
+            words.append("done" if part.is_result else f"{part.attempt}:{part.payload.decode()}")
+    except ringway.JobFailed as error:
+        words.append(repr(str(error)))
+    note("answers", " ".join(words))
+
+
 def produce() -> None:
     with ringway.connect() as client:
         queue = client.declare(STEP["queue"], deliveries_max=STEP["deliveries_max"])
@@ -74,7 +90,9 @@ if __name__ == "__main__":
         produce()
     elif "put" in STEP:
         put()
+    elif "call" in STEP:
+        call()
     elif "rename" in STEP:
         app.queue.rename(STEP["rename"])
     else:
-        app.work(STEP["concurrency"], drain=STEP["drain_ms"] / 1000)
+        app.work(STEP["concurrency"], drain=STEP["drain_ms"] / 1000, move_sessions=STEP["moves"])

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{env, io, process, thread};
 
-use ringway_client::{Batch, Client, Failure, NewMessage, Options, Queue, QueueOptions, Running};
+use ringway_client::{Client, Failure, NewMessage, Options, Queue, QueueOptions, Running, SESSION};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use signal_hook::consts::SIGTERM;
@@ -18,6 +18,9 @@ use signal_hook::iterator::Signals;
 struct Step {
     queue: String,
     put: Option<String>,
+    call: Option<String>,
+    session: Option<String>,
+    moves: bool,
     rename: Option<String>,
     task: String,
     args: Vec<Value>,
@@ -47,17 +50,31 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Ok(());
     }
     if let Some(id) = &step.put {
-        return put(&queue, id, &step);
+        queue.put_job(&job(&step).id(id))?;
+        return Ok(());
+    }
+    if let Some(name) = &step.call {
+        return Ok(call(&queue, name, &step)?);
     }
     let work = queue.work(step.concurrency, move |job| handle(&job, step.version));
+    let work = if step.moves { work.move_sessions() } else { work };
     let (drain, mut signals) = (work.drain(), Signals::new([SIGTERM])?);
     thread::spawn(move || signals.forever().for_each(|_| drain.begin()));
     Ok(work.drain_timeout(Duration::from_millis(step.drain_ms)).run()?)
 }
 
-fn put(queue: &Queue, id: &str, step: &Step) -> Result<(), Box<dyn Error>> {
+fn call(queue: &Queue, name: &str, step: &Step) -> io::Result<()> {
+    let mut words = vec![name.to_owned()];
+    let answer = queue.request_with_progress(job(step), Duration::from_secs(90), |part| {
+        words.push(format!("{}:{}", part.attempt, String::from_utf8_lossy(part.payload)));
+    });
+    words.push(answer.map_or_else(|error| format!("{:?}", error.to_string()), |_| "done".into()));
+    note("answers", &words.join(" "))
+}
+
+fn job(step: &Step) -> NewMessage<'_> {
     let payload = json!({ "task": step.task, "args": step.args }).to_string();
-    let mut job = NewMessage::new(payload).id(id).task(&step.task).priority(step.priority);
+    let mut job = NewMessage::new(payload).task(&step.task).priority(step.priority);
     if let Some(key) = &step.key {
         job = job.key(key.as_str());
     }
@@ -70,10 +87,10 @@ fn put(queue: &Queue, id: &str, step: &Step) -> Result<(), Box<dyn Error>> {
     if let Some(task) = &step.on_failure {
         job = job.on_failure(task);
     }
-    let mut batch = Batch::default();
-    batch.add(&job)?;
-    queue.put_batch(&batch)?;
-    Ok(())
+    if let Some(session) = &step.session {
+        job = job.header(SESSION, session.as_str());
+    }
+    job
 }
 
 fn handle(job: &Running, version: u8) -> Result<String, Failure> {
@@ -87,7 +104,7 @@ fn handle(job: &Running, version: u8) -> Result<String, Failure> {
             note("alarms", &format!("{} {:?}", failed.id.unwrap_or_default(), failed.error))?;
         }
         "run" => {
-            note("runs", text(0))?;
+            note("runs", &[text(0), if job.continues_session() { "+" } else { "" }].concat())?;
             act(job, text(1))?;
         }
         task => return Err(Failure::refuse(format!("no task {task}"))),
@@ -102,6 +119,13 @@ fn act(job: &Running, does: &str) -> Result<(), Failure> {
         "crash" => {
             thread::sleep(Duration::from_millis(300));
             process::exit(1);
+        }
+        "stream" => {
+            job.progress("one");
+            if job.message().deliveries == 1 {
+                return Err("it has failed".into());
+            }
+            job.progress("two");
         }
         "outlast" => thread::sleep(Duration::from_secs(1)),
         "wait" => wait_until(is_open),

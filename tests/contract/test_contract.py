@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -67,7 +68,7 @@ class Stage:
             return subprocess.Popen([*PEERS[peer], text], cwd=self.folder, env=variables)
         variables["PYTHONPATH"] = os.pathsep.join([str(HERE), os.environ.get("PYTHONPATH", "")])
         command = [PROGRAM, "work", self.name, f"-n={step['concurrency']}", "--python=peer:app"]
-        command.append(f"--drain={step['drain_ms']}ms")
+        command += [f"--drain={step['drain_ms']}ms", *["--move-sessions"] * step["moves"]]
         return subprocess.Popen(command, cwd=self.folder, env=variables)
 
     def wait_until(self, is_reached: Any, explain: Any) -> None:
@@ -94,6 +95,25 @@ class Stage:
         # The server has the options before the call has returned: a restart would break into it.
         self.wait_until(lambda: step["produce"] in self.lines("declared"), lambda: "not declared")
 
+    def call(self, step: Step) -> None:
+        call = {"task": "run", "args": [step["call"], step["does"]]}
+        self.pools[step["call"]] = self.launch(self.producer, call | step), step
+
+    def answer(self, step: Step) -> None:
+        def answers() -> list[str]:
+            return [line for line in self.lines("answers") if line.split()[0] == step["answer"]]
+
+        self.wait_until(answers, self.queue.stat)
+        [answer] = answers()
+        assert step.get("has", "done") in answer
+
+    def figures(self, step: Step) -> None:
+        wanted = step["figures"].items()
+        self.wait_until(lambda: self.queue.stat().items() >= wanted, self.queue.stat)
+
+    def sleep(self, step: Step) -> None:
+        time.sleep(step["sleep"])
+
     def deliveries_max(self, step: Step) -> None:
         def found() -> int | None:
             with suppress(ringway.NoSuchQueue):
@@ -103,7 +123,8 @@ class Stage:
         self.wait_until(lambda: found() == step["deliveries_max"], found)
 
     def start(self, step: Step) -> None:
-        step = {"concurrency": 4, "version": 2, "drain_ms": PATIENCE_SECONDS * 1000} | step
+        usual = {"concurrency": 4, "version": 2, "drain_ms": PATIENCE_SECONDS * 1000}
+        step = usual | {"moves": False} | step
         pool = self.launch(self.worker, step)
         self.pools[step["start"]] = pool, step
         if step.get("version") == 1:  # it must be there before the jobs that it cannot run

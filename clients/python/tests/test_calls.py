@@ -380,6 +380,7 @@ def test_a_held_job_ends_with_its_call(address: str, name: str) -> None:
 def test_a_repeated_put_has_the_time_that_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(question, "STALE_SECONDS", 0)
     deadline = Deadline(600, 0)
-    put = question.Question(b"1", 1, NewMessage(), deadline, Parts(False), ringway.Options()).put
+    terms = deadline, Parts(False), ringway.Options()
+    put = question.Question("replies", b"1", 1, NewMessage(), *terms).put
     monkeypatch.setattr(Deadline, "left", lambda _: 7)
     assert Link().send(Ticket(put, Callback()), 0).endswith(NewMessage(ttl=7.001).record())

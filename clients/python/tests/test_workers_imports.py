@@ -63,7 +63,7 @@ def handle(job):
 """
     pool.start(MEET + code, workers=3)
     columns = zip(*(result.split() for result in pool.ask_each(3)), strict=True)
-    assert [len(set(column)) for column in columns] == [1, 1, 3, 3]
+    assert [len(set(column)) for column in columns] == [1, 3, 3, 3]
     pool.stop()
     assert pool.read("log").split() == ["imported", "worked", "worked", "worked"]
     assert "--fresh" not in pool.log()

@@ -43,8 +43,8 @@ def handle(job):
     assert ("an open socket" in pool.log()) == at_import
 
 
-@pytest.mark.parametrize(("seed", "values"), [("", 3), ("seed()", 3), ("seed(7)", 1)])
-def test_numpy_is_forked_with_different_random_numbers(pool: Pool, seed: str, values: int) -> None:
+@pytest.mark.parametrize("seed", ["", "seed()", "seed(7)"])
+def test_numpy_is_forked_with_different_random_numbers(pool: Pool, seed: str) -> None:
     code = f"""
 import numpy
 from numpy.random import *
@@ -62,7 +62,7 @@ def handle(job):
 """
     pool.start(MEET + code, workers=3, OPENBLAS_NUM_THREADS="2")
     columns = zip(*(result.split() for result in pool.ask_each(3)), strict=True)
-    assert [len(set(column)) for column in columns] == [3, 3, 3, 3, 3, 1, values]
+    assert [len(set(column)) for column in columns] == [3] * 7
     assert "--fresh" not in pool.log()
 
 

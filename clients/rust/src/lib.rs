@@ -103,8 +103,8 @@ pub use placed::{Placed, PlacedJob};
 pub use queue::Queue;
 pub use requests::{
     Answer, Bound, BrowseOptions, Browsed, DeadLetter, Described, Extended, Failed, Listed,
-    ListedGroup, MoveOptions, MovedAll, Outcome, Paused, Renamed, Retry, SubscribeOptions,
-    TakeOptions, Transferred,
+    ListedGroup, MoveOptions, MovedAll, Outcome, Paused, Progress, Renamed, Retry,
+    SubscribeOptions, TakeOptions, Transferred,
 };
 /// The options of a queue by their names.
 pub use ringway_jobs::definition::{Patch as QueuePatch, Value as OptionValue};

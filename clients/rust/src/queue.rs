@@ -193,6 +193,14 @@ of_queue! {
         deadline: Duration,
     ) -> Result<Answer, Error>;
 
+    /// Puts a request, and follows its progress until the answer; see
+    /// [`Client::request_with_progress`](crate::Client::request_with_progress).
+    fn request_with_progress = request_with_progress(
+        message: NewMessage<'_>,
+        patience: Duration,
+        progress: impl FnMut(crate::Progress<'_>) + Send,
+    ) -> Result<Answer, Error>;
+
     /// The queue's name, options and pause state.
     fn describe = describe() -> Result<Described, Error>;
 

@@ -73,9 +73,15 @@ pub fn begin(level: LevelFilter, format: Format) {
     log::set_boxed_logger(Box::new(limited)).expect("there is one logger");
 }
 
-/// Logs every line as text, from the level `info` on unless `RUST_LOG` names another one.
+/// Logs every line as text with its time, from the level `info` on unless `RUST_LOG` names another one.
 pub fn begin_unlimited() {
     let mut builder = env_logger::Builder::new();
+    builder.format(|out, record| {
+        let time = humantime::format_rfc3339_millis(SystemTime::now());
+        // Further lines are indented, so that they cannot pass for records.
+        let text = record.args().to_string().replace('\n', "\n    ");
+        writeln!(out, "[{time} {:<5} {}] {text}", record.level(), record.target())
+    });
     let logger = builder.filter_level(LevelFilter::Info).parse_default_env().build();
     log::set_max_level(logger.filter());
     log::set_boxed_logger(Box::new(Escaping(logger))).expect("there is one logger");

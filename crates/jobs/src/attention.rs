@@ -45,6 +45,7 @@ causes! {
     LinkBroken, "link_broken", Warning, "broken link";
     DiskLow, "disk_low", Warning, "disk almost full";
     ReloadFailed, "reload_failed", Warning, "invalid files";
+    DeployFailed, "deploy_failed", Warning, "runs old code";
     Certificate, "certificate", Warning, "certificate expires";
     QuotaExceeded, "quota_exceeded", Warning, "quota exceeded";
     HotShard, "hot_shard", Warning, "saturates its shard";
@@ -145,19 +146,23 @@ pub fn quoted(text: &str) -> String {
     }
 }
 
-/// Returns true if the report of a pool shows that none of its workers can start.
-pub fn is_broken_pool(report: &str) -> bool {
+/// Returns the cause for which a pool needs attention, if its report shows one.
+pub fn cause_of_pool(report: &str) -> Option<Cause> {
     #[derive(Deserialize)]
     struct Pool {
         workers: Vec<Worker>,
+        failed_reload: Option<String>,
     }
     #[derive(Deserialize)]
     struct Worker {
         state: String,
         restarts: u64,
     }
+    ["pausing", "starting", "failed_reload"].iter().find(|it| report.contains(**it))?;
+    let Pool { workers, failed_reload } = serde_json::from_str(report).ok()?;
     let fails = |it: &Worker| it.state == "pausing" || it.state == "starting" && it.restarts > 0;
-    (report.contains("pausing") || report.contains("starting"))
-        && serde_json::from_str(report)
-            .is_ok_and(|Pool { workers }| !workers.is_empty() && workers.iter().all(fails))
+    if !workers.is_empty() && workers.iter().all(fails) {
+        return Some(Cause::WorkersFail);
+    }
+    failed_reload.map(|_| Cause::DeployFailed)
 }

@@ -2,6 +2,7 @@
 //! code does no I/O and reads no clock.
 
 pub mod attention;
+mod calls;
 #[cfg(feature = "engine")]
 mod compiled;
 pub mod definition;

@@ -57,6 +57,7 @@ operations! {
     Ask::Show(_) => "show", ANY, AGAIN, None;
     Ask::Wait(_) => "wait", ANY, AGAIN, None;
     Ask::Cancel(_) => "cancel", PUT, AGAIN, Some("job-cancel");
+    Ask::Withdraw(_) => "withdraw", PUT, AGAIN, None;
     Ask::Retry(_) => "retry", PUT, ONCE, Some("job-retry");
     Ask::Delete(_) => "delete", ADMIN, ONCE, Some("job-delete");
     // A repeat finds the task by its id.

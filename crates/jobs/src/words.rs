@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use crate::calls::Withdraw;
 use crate::definition::Patch;
 
 /// The id in the first request for the schedules of all queues. It stands for the first partition.
@@ -35,6 +36,9 @@ pub enum Ask {
     /// Removes a waiting job, or marks a running one. A finished job stays as it is.
     /// Reply: [`Job`].
     Cancel(String),
+    /// Keeps a call from beginning, because its caller no longer waits. Reply: true if its job was
+    /// removed at once.
+    Withdraw(Withdraw),
     /// Replays the dead letter of a job, or ends the delay of a job. Reply: [`Job`].
     Retry(String),
     /// Forgets a finished job, and deletes its dead letter. Reply: the [`Job`] as it was.
@@ -140,6 +144,9 @@ pub struct Begin {
     /// Whether it runs already.
     #[serde(default, rename = "running")]
     pub is_running: bool,
+    /// Whether the sessions of the pool may move to another pool while it is busy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moves_sessions: bool,
 }
 
 /// Whether a pool may begin a job.

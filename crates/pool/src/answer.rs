@@ -1,7 +1,7 @@
 //! The meaning of a line that a worker writes to its standard output.
 //!
 //! Many programs log there, also in JSON. So a line is an answer only if it is an object that has
-//! no other fields than those of an answer.
+//! no other fields than those of an answer, and has a job's number, a result or an error.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -108,15 +108,12 @@ impl Fields<'_> {
             return progress.map_or(Line::Log, |progress| Line::Progress(self.job, progress));
         }
         if let Some(error) = self.error.filter(|error| error.get() != "null") {
-            let says = |word: &str| self.retry.as_ref().is_some_and(|it| it == word);
             let error = JobError {
                 traceback: self.traceback.map(readable).unwrap_or_default(),
                 retry: self.retry.as_ref().map_or(Retry::BackOff, retry),
                 deliveries_max: self.deliveries_max.unwrap_or(0),
                 is_interrupted: self.interrupted == Some(true),
-                // An older pool takes this word for the usual back-off.
-                is_refused: says("elsewhere") || says("rather_elsewhere"),
-                runs_if_unwanted: says("rather_elsewhere"),
+                is_refused: self.retry.as_ref().is_some_and(|it| it == "elsewhere"),
                 ..JobError::new(readable(error))
             };
             return Line::Answer(self.job, Err(error));
@@ -133,7 +130,7 @@ impl Fields<'_> {
             || self.retry.is_some()
             || self.deliveries_max.is_some()
             || self.interrupted.is_some()
-            || self.error.is_some() && self.job.is_none();
+            || self.job.is_none();
         if is_unclear && !has_result {
             return Line::Log;
         }
@@ -199,7 +196,9 @@ mod tests {
             "[]",
             "[17,null]",
             "{",
-            "  {}",
+            "{}",
+            r#"{"payload":null}"#,
+            r#"  {"payload":"x"}"#,
         ] {
             assert_eq!(Line::parse(line.as_bytes()), Line::Log, "{line}");
         }
@@ -209,7 +208,8 @@ mod tests {
     fn results_and_progress_pass_unchanged() {
         let done = |job, result: &[u8]| Line::Answer(job, Ok(result.to_vec()));
         for (line, meaning) in [
-            ("{}", done(None, b"")),
+            (r#"{"job":3}"#, done(Some(3), b"")),
+            (r#"{"payload":""}"#, done(None, b"")),
             ("\u{feff}{\"job\":1,\"payload\":\"a\"}\r", done(Some(1), b"a")),
             (r#"{"payload":[1.10,1e400],"error":null}"#, done(None, b"[1.10,1e400]")),
             (r#"{"payload_base64":"/wA=","progress":null}"#, done(None, b"\xff\0")),

@@ -1,10 +1,10 @@
 //! The limit of attempts of each job, and the jobs that wait for the server before they begin.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use ringway_client::pool::{Consent, Identity, Verdict};
+use ringway_client::pool::{Consent, Verdict};
 use ringway_client::{Error, JobBegun};
 use serde::Deserialize;
 
@@ -12,7 +12,8 @@ use super::assign::LIMITED_WAIT_MAX;
 use super::job::Job;
 use super::pool::Pool;
 
-const UNWANTED_MAX: usize = 8_192;
+/// After this wait in the pool, the caller of a job may have left, or its queue may be paused.
+const LATE: Duration = Duration::from_millis(250);
 
 /// The limits of attempts of the tasks that have one, by their names.
 pub type TaskLimits = HashMap<String, u32>;
@@ -23,19 +24,9 @@ pub struct Attempts {
     pub task_limits: TaskLimits,
     /// The jobs that wait for a reply, each with the worker that is reserved for it.
     pub asking: Vec<(usize, Job)>,
-    /// The jobs that a worker has offered to the other pools in vain, until they return.
-    pub unwanted: HashSet<Identity>,
 }
 
 impl Attempts {
-    /// Some of these jobs end in other pools. One that is forgotten is only offered again.
-    pub fn note_unwanted(&mut self, job: Identity) {
-        if self.unwanted.len() >= UNWANTED_MAX {
-            self.unwanted.clear();
-        }
-        self.unwanted.insert(job);
-    }
-
     /// Takes the limits of newly loaded code. An entry with "on_failure", a task and its handler,
     /// separated by tabs, only has a meaning by its name.
     pub fn set_task_limits(&mut self, mut limits: TaskLimits) {
@@ -83,9 +74,11 @@ impl Pool {
         Some(Duration::from_millis((*limit_ms).into()))
     }
 
-    /// Whether a job has waited for so long that the rates of its queue have to allow it again.
+    /// Whether a job has waited for so long that the server has to allow it again.
     fn is_late(&self, job: &Job, now: Instant) -> bool {
-        self.credit.is_limited && job.session.is_some() && now - job.arrived >= LIMITED_WAIT_MAX
+        let (waited, has_session) = (now - job.arrived, job.session.is_some());
+        self.credit.is_limited && has_session && waited >= LIMITED_WAIT_MAX
+            || (has_session || job.has_caller) && waited >= LATE
     }
 
     /// Whether the server has to agree before a job begins.
@@ -116,9 +109,11 @@ impl Pool {
             }
         }
         job.arrived = Instant::now();
-        let worker = &mut self.workers[number];
-        let is_idle = worker.has_room() && worker.jobs.is_empty();
-        if let Some(job) = if is_idle { worker.offer(job) } else { Some(job) } {
+        if !self.workers[number].has_room() || !self.workers[number].jobs.is_empty() {
+            return self.wait_again(job);
+        }
+        self.sessions.bind(&mut job, number, &mut self.workers);
+        if let Some(job) = self.workers[number].offer(job) {
             self.wait_again(job);
         }
     }

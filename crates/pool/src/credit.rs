@@ -40,6 +40,8 @@ pub struct Credit {
     held: u32,
     /// Jobs that wait for their key or session while a worker is idle.
     blocked: u32,
+    /// Whether jobs may wait in the pool.
+    may_wait: bool,
 }
 
 impl Credit {
@@ -51,7 +53,7 @@ impl Credit {
 
     /// Asks for no jobs in advance until the workers have shown again that they are fast.
     pub fn stop_prefetch(&mut self) {
-        (self.prefetch, self.blocked, self.fast) = (0, 0, 0);
+        (self.prefetch, self.blocked, self.fast, self.may_wait) = (0, 0, 0, false);
     }
 }
 
@@ -74,15 +76,24 @@ impl Pool {
         }
         credit.held = self.settler.look(now);
         let is_idle = self.workers.iter().any(|it| it.has_room() && it.jobs.is_empty());
-        let blocked = (self.waiting.len() as u32).min(PREFETCH_MAX);
-        credit.blocked = if may_wait && is_idle { blocked } else { 0 };
+        let blocked =
+            ((self.waiting.len() + self.sessions.parked_count()) as u32).min(PREFETCH_MAX);
+        (credit.may_wait, credit.blocked) =
+            (may_wait, if may_wait && is_idle { blocked } else { 0 });
         let mut running = self.workers.iter().flat_map(|worker| &worker.jobs);
         self.has_detached = self.has_detached && running.any(|job| job.lease.is_detached);
     }
 
     /// Tells the sources how many unsettled jobs the pool may have.
     pub fn adjust_credit(&mut self) {
-        let credit = &self.credit;
+        let (credit, parked) = (&mut self.credit, self.sessions.parked_count() as u32);
+        // Jobs that wait for a busy worker must not keep the others idle until the next look.
+        if parked > credit.blocked + credit.prefetch
+            && credit.may_wait
+            && self.workers.iter().any(|it| it.has_room() && it.jobs.is_empty())
+        {
+            credit.blocked = parked.min(PREFETCH_MAX);
+        }
         let expects_redelivery = credit.attached.is_none_or(|at| at.elapsed() < REDELIVERY);
         let (mut places, mut can_begin) = (0, false);
         for worker in &self.workers {

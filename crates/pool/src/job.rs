@@ -9,7 +9,6 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ringway_client::Message;
 use ringway_client::pool::{Claim, Delivered};
-use ringway_protocol::record::{CORRELATION, RUN};
 use serde::Serialize;
 
 /// A message that a worker processes.
@@ -28,9 +27,12 @@ impl Delivered for Job {
 }
 
 impl Job {
-    /// Tells the worker that no other pool takes the job.
-    pub fn mark_unwanted(&mut self) {
-        self.line = [br#"{"unwanted":true,"#, &self.line[1..]].concat().into();
+    /// Notes that the job's worker has not done the previous job of its session.
+    pub fn interrupt_session(&mut self) {
+        if std::mem::take(&mut self.claim.continues_session) {
+            let rest = self.line.strip_prefix(br#"{"continues_session":true,"#);
+            self.line = [b"{", rest.expect("it is the first field")].concat().into();
+        }
     }
 }
 
@@ -51,6 +53,8 @@ impl DerefMut for Job {
 /// The fields of a job's line.
 #[derive(Default, Serialize)]
 struct Fields<'a> {
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    continues_session: bool,
     deliveries: u32,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     headers: BTreeMap<&'a str, Cow<'a, str>>,
@@ -83,7 +87,8 @@ fn line(claim: &Claim, message: &Message<'_>, payload: &[u8]) -> Vec<u8> {
     let text = std::str::from_utf8(payload).ok().filter(|text| is_plain(text));
     let own_id = message.record.own_id().or_else(|| message.record.first_deduplication_id());
     let mut fields = Fields {
-        deliveries: attempt_of_step(message).unwrap_or(message.deliveries),
+        continues_session: claim.continues_session,
+        deliveries: claim.attempt,
         holds: own_id.map(|_| claim.identity.holds()),
         id: message.id(),
         job: claim.number,
@@ -105,12 +110,6 @@ fn line(claim: &Claim, message: &Message<'_>, payload: &[u8]) -> Vec<u8> {
     let mut line = serde_json::to_vec(&fields).expect("texts and numbers are valid JSON");
     line.push(b'\n');
     line
-}
-
-/// Returns the attempt of a step with `retries`, whose workflow sends a message for each one.
-fn attempt_of_step(message: &Message<'_>) -> Option<u32> {
-    message.header(RUN).and(message.record.attempts_max())?;
-    str::from_utf8(message.header(CORRELATION)?).ok()?.rsplit('/').nth(1)?.parse().ok()
 }
 
 /// Whether a text has at most twice its length in JSON.

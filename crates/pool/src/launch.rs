@@ -7,7 +7,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use ringway_client::HOLDS_FILE_VARIABLE;
@@ -22,6 +22,7 @@ use super::attempts::TaskLimits;
 use super::family::Doomed;
 use super::held::HeldFile;
 use super::process::{Channels, Happening, Process};
+use super::release::Release;
 use super::template::{Import, Template};
 
 /// A program that has done no job counts as working if it still runs after this time.
@@ -47,21 +48,30 @@ impl Work {
     pub fn is_program(&self) -> bool {
         matches!(self, Self::Program { .. })
     }
+
+    /// The command line of a program.
+    pub fn words(&self) -> &[OsString] {
+        match self {
+            Self::Program { words } => words,
+            Self::Python { .. } => &[],
+        }
+    }
 }
 
-/// Starts workers with the current version of the user's code.
+/// Starts workers with one version of the user's code.
 #[derive(Debug)]
 pub struct Launcher {
     work: Work,
+    pub release: Arc<Release>,
     template: Option<Template>,
 }
 
 impl Launcher {
     /// Prepares the start of workers. Returns the error if Python cannot import the module.
-    pub async fn new(mut work: Work) -> io::Result<Result<Self, String>> {
+    pub async fn new(mut work: Work, release: Arc<Release>) -> io::Result<Result<Self, String>> {
         let mut template = None;
         if let Work::Python { target, fresh: fresh @ false, variables } = &mut work {
-            match Template::start(python(target, "--fork", variables)?).await? {
+            match Template::start(python(&release, target, "--fork", variables)?).await? {
                 Import::Ready(ready) => template = Some(ready),
                 Import::Unforkable(why) => {
                     log::warn!(
@@ -74,7 +84,7 @@ impl Launcher {
                 Import::Failed(why) => return Ok(Err(why)),
             }
         }
-        Ok(Ok(Self { work, template }))
+        Ok(Ok(Self { work, release, template }))
     }
 
     /// Whether workers say when they can begin.
@@ -179,11 +189,11 @@ impl Launcher {
         let mut held = None;
         let (mut command, (channels, ends)) = match &self.work {
             Work::Python { target, variables, .. } => {
-                (python(target, "--fresh", variables)?, Channels::packets()?)
+                (python(&self.release, target, "--fresh", variables)?, Channels::packets()?)
             }
-            Work::Program { words } => {
-                let mut command = Command::new(&words[0]);
-                command.args(&words[1..]);
+            Work::Program { .. } => {
+                let mut command = Command::new(&self.release.words[0]);
+                self.release.enter(command.args(&self.release.words[1..]));
                 command.env(HOLDS_FILE_VARIABLE, path_of(held.insert(HeldFile::new()?)));
                 (command, Channels::pipes()?)
             }
@@ -204,14 +214,17 @@ impl Launcher {
 }
 
 /// The Python process that runs `target`.
-fn python(target: &str, mode: &str, variables: &[(&str, OsString)]) -> io::Result<Command> {
+fn python(
+    release: &Release,
+    target: &str,
+    mode: &str,
+    variables: &[(&str, OsString)],
+) -> io::Result<Command> {
     let mut command = Command::new("python3");
     command.args(["-m", "ringway.worker", mode, target]).stdout(Stdio::inherit());
-    command.envs(variables.iter().cloned());
+    release.enter(command.envs(variables.iter().cloned()));
     // The variable also tells the package that this pool reads all of its messages.
     command.env("RINGWAY_PROGRAM_FILES", file_list()?);
-    // An earlier pool would let a job fail that the package only offers to other pools.
-    command.env("RINGWAY_OFFERS_JOBS", "1");
     Ok(command)
 }
 

@@ -13,7 +13,7 @@
 //! | `supervise` | starts and ends workers |
 //! | `lines`, `unread` | which job a worker's line ends, and workers that read no job |
 //! | `reload` | loads new code, and replaces the workers with it |
-//! | `launch`, `template` | how a worker process is started |
+//! | `launch`, `template`, `release` | how and where a worker process is started |
 //! | `process`, `input`, `output` | the channels of a worker process |
 //! | `job`, `answer` | jobs and answers as lines of text |
 //! | `family` | finds and ends all processes that a worker has started |
@@ -39,6 +39,7 @@ mod old_queues;
 mod output;
 mod pool;
 mod process;
+mod release;
 mod reload;
 pub mod report;
 mod sessions;
@@ -155,6 +156,10 @@ pub struct WorkArguments {
     #[arg(long)]
     reload: bool,
 
+    /// Let a session move to another worker when its own has been busy for a second
+    #[arg(long)]
+    move_sessions: bool,
+
     /// End the process groups that stdin names when it ends
     #[arg(long, hide = true)]
     guard: bool,
@@ -215,6 +220,7 @@ fn list(
         "restarts",
         "MiB",
         "recovery ms",
+        "release",
     ];
     let rows = pools.iter().flat_map(|pool| {
         pool.workers.iter().map(move |worker| {
@@ -230,10 +236,19 @@ fn list(
                 worker.restarts.to_string(),
                 (worker.memory_bytes >> 20).to_string(),
                 format!("{:.1}", worker.recovery_ms),
+                worker.release.as_ref().map_or("-".to_owned(), |it| one_line(it.as_bytes())),
             ]
         })
     });
-    print_rows(&heading, 5, rows)
+    print_rows(&heading, 5, rows)?;
+    for pool in &pools {
+        if let Some(why) = &pool.failed_reload {
+            let [queue, host, why] =
+                [&pool.queue, &pool.host, why].map(|it| one_line(it.as_bytes()));
+            eprintln!("the pool {host}:{} of {queue} runs old code: {why}", pool.pid);
+        }
+    }
+    Ok(())
 }
 
 fn unable(error: io::Error) -> Failure {
@@ -286,6 +301,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
         drain: arguments.drain.0,
         cancel_grace: arguments.cancel_grace.0,
         reload: arguments.reload,
+        moves_sessions: arguments.move_sessions,
     };
     allow_files(options.workers as u64 * FILES_PER_WORKER + FILES_BESIDE);
     let (events, mut happened) = unbounded_channel();

@@ -23,7 +23,8 @@ const OTHER_JOB: &str = "the line above ends no job: it is not about a job that 
 const SURPLUS: &str = "the line above is a second answer to a job, so each job gets a new process \
     from now on: add the field \"job\" to answers, and log to standard error";
 const MIXED: &str = "a line with progress ends no job: write the result in a line of its own";
-const REPEATS: &str = "a job fails repeatedly";
+const EMPTY: &str =
+    "the line above ends no job: an answer without a result needs the field \"job\"";
 
 /// What is known about the answers of a program.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -45,16 +46,9 @@ pub enum Manner {
 pub struct Hints(HashMap<&'static str, Instant>);
 
 impl Hints {
-    fn is_due(&mut self, hint: &'static str) -> bool {
-        let is_due = self.0.get(hint).is_none_or(|at| at.elapsed() >= HINT_EVERY);
-        if is_due {
-            self.0.insert(hint, Instant::now());
-        }
-        is_due
-    }
-
     fn give(&mut self, hint: &'static str) {
-        if self.is_due(hint) {
+        if self.0.get(hint).is_none_or(|at| at.elapsed() >= HINT_EVERY) {
+            self.0.insert(hint, Instant::now());
             log::warn!("{hint}");
         }
     }
@@ -107,6 +101,7 @@ impl Pool {
             {
                 return worker.condemn(Verdict::Fault(why));
             }
+            Line::Log if line.trim_ascii_end() == b"{}" && !is_numbered => Some(EMPTY),
             Line::Broken(_) | Line::Log => {
                 has_field(line, &["job", "payload", "result", "error"]).then_some(OTHER_FIELDS)
             }
@@ -130,7 +125,7 @@ impl Pool {
             worker.condemn(verdict);
             return Ok(());
         }
-        // A log line such as `{}` has ended the job before its real answer.
+        // A log line that looks like an answer has ended the job before its real answer.
         if meant.is_some() && meant == worker.ended_without_number {
             worker.manner.set(Manner::Numbered);
         }
@@ -149,6 +144,9 @@ impl Pool {
             outcome.as_ref().is_err_and(|error| !error.is_postponed && !error.is_refused);
         worker.figures.done += u64::from(outcome.is_ok());
         worker.figures.errors += u64::from(has_failed && !job.is_cancelled);
+        if let Some(session) = &job.session {
+            self.sessions.note_turn(session, (number, worker.start), outcome.is_ok());
+        }
         if worker.manner.get() == Manner::Repeating {
             self.retire(number);
         }
@@ -167,11 +165,6 @@ impl Pool {
         if error.retry == Retry::BackOff && (error.is_interrupted || may_be_signal) {
             self.interrupted.push((now, job, error));
             return self.settle_interrupted(now);
-        }
-        if job.deliveries > 1 && self.hints.is_due(REPEATS) {
-            let (sequence, delivery) = (job.identity.sequence, job.deliveries);
-            let begin: String = error.error.chars().take(200).collect();
-            log::warn!("{REPEATS}: job {sequence} in its delivery {delivery}, with {begin:?}");
         }
         self.fail(job, error);
     }

@@ -43,6 +43,8 @@ pub struct PoolOptions {
     pub drain: Duration,
     pub cancel_grace: Duration,
     pub reload: bool,
+    /// Whether a session moves to another worker while its own is busy.
+    pub moves_sessions: bool,
 }
 
 /// What the supervisor reacts to.
@@ -124,23 +126,19 @@ impl Pool {
     pub fn new(options: PoolOptions, client: &Client, events: Events) -> io::Result<Self> {
         // The guard inherits the mark of the pool.
         let families = Families::new();
-        let consent = Consent::new(client.clone(), events.outlet(), options.workers);
+        let consent =
+            Consent::new(client.clone(), events.outlet(), options.workers, options.moves_sessions);
         let mut pool = Self {
             workers: (0..options.workers).map(|_| Worker::new()).collect(),
             settler: Settler::new(client.clone(), events.outlet(), options.group.as_deref()),
+            sessions: Sessions::new(options.workers),
             options,
-            attempts: Attempts {
-                consent,
-                task_limits: Default::default(),
-                asking: Vec::new(),
-                unwanted: Default::default(),
-            },
+            attempts: Attempts { consent, task_limits: Default::default(), asking: Vec::new() },
             credit: Credit::default(),
             code: Code::new(),
             guard: Guard::start()?,
             families,
             events,
-            sessions: Sessions::default(),
             queue: None,
             watch: Arc::default(),
             cancelled: None,
@@ -153,7 +151,7 @@ impl Pool {
             ending: None,
             refusal: None,
         };
-        pool.load();
+        pool.load(None);
         Ok(pool)
     }
 
@@ -184,7 +182,6 @@ impl Pool {
                 self.cancelled = cancelled;
                 self.stop_cancelled();
             }
-            News::Unwanted(identity) => self.attempts.note_unwanted(identity),
             News::Revoked(identity) => self.revoke(identity),
             News::Refused(error) => {
                 self.refusal = Some(error);
@@ -210,6 +207,7 @@ impl Pool {
 
     /// Does all that follows from the last events.
     pub fn turn(&mut self) {
+        self.code.note_if_good();
         self.retire_outdated();
         self.assign();
         self.adjust_credit();
@@ -250,11 +248,6 @@ impl Pool {
             if !self.settler.adopt(&job) {
                 (job.claim.arrived, job.claim.attempts_max) = (now, self.attempts_max(&job));
                 job.claim.own_timeout = job.own_timeout.or_else(|| self.task_timeout(&job));
-                if !self.attempts.unwanted.is_empty()
-                    && self.attempts.unwanted.remove(&job.identity)
-                {
-                    job.mark_unwanted();
-                }
                 self.waiting.push_back(job);
             }
         }
@@ -271,6 +264,7 @@ impl Pool {
         let (mut lost, others): (VecDeque<_>, _) =
             self.waiting.drain(..).partition(|job| job.lease.source == source);
         self.waiting = others;
+        lost.extend(self.sessions.unpark(|job| job.lease.source == source));
         lost.extend(self.forget_subscriptions(source));
         self.credit.stop_prefetch();
         self.settler.give_back(lost.into_iter().map(|job| job.claim));

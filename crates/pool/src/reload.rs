@@ -1,4 +1,6 @@
 //! Loads the user's code, notices when it changes, and replaces the workers that run old code.
+//!
+//! If new code cannot start, the pool keeps or resumes the last code that has worked.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -15,6 +17,7 @@ use tokio::task::JoinHandle;
 use super::launch::{Launcher, WORKS_AFTER, Work};
 use super::lines::Manner;
 use super::pool::{Event, Pool};
+use super::release::Release;
 use super::supervise::{START_PAUSE_MAX, pause};
 use super::worker::{State, Verdict, Worker};
 
@@ -24,6 +27,9 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const SLOW_LOAD: Duration = Duration::from_secs(5);
 /// Most entries of folders that are checked for changes while the code cannot be loaded.
 const ENTRIES_MAX: usize = 5_000;
+
+/// Characters of the reason for a failed reload in the pool's report.
+const REASON_CHARS_MAX: usize = 200;
 
 /// Identifies the content of a file: its device, inode, length and time of change.
 type Stamp = Option<(u64, u64, u64, SystemTime)>;
@@ -38,6 +44,12 @@ pub struct Code {
     pub launcher: Option<Arc<Launcher>>,
     /// Whether a worker could begin with it. Until then, workers with older code continue.
     pub works: bool,
+    /// The last code that has worked.
+    pub good: Option<Arc<Launcher>>,
+    /// Why later code does not.
+    pub failed_reload: Option<String>,
+    /// Whether the last load was one of that code, whose template had ended.
+    is_restoring: bool,
     /// The working directory as the user has named it, which may be a link to the current release.
     folder: Option<PathBuf>,
     /// Counts the loads. Only the last one matters.
@@ -70,6 +82,9 @@ impl Code {
         Self {
             launcher: None,
             works: false,
+            good: None,
+            failed_reload: None,
+            is_restoring: false,
             folder: folder.filter(|folder| folder.is_absolute() && is_current(folder)),
             loads: 0,
             loading: None,
@@ -87,11 +102,38 @@ impl Code {
     }
 
     /// Logs why workers cannot start, unless the last reason was the same.
-    pub fn complain(&mut self, why: &str) {
+    fn complain(&mut self, why: &str, is_new: bool) {
+        if is_new && self.good.is_some() {
+            let last_line = why.trim_end().lines().next_back().unwrap_or_default();
+            self.failed_reload = Some(last_line.chars().take(REASON_CHARS_MAX).collect());
+        }
         if why != self.complaint {
             log::error!("the workers cannot start: {}", why.trim_end());
             why.clone_into(&mut self.complaint);
         }
+    }
+
+    /// Remembers the current code once it has worked.
+    pub fn note_if_good(&mut self) {
+        if let Some(launcher) = self.launcher.as_ref().filter(|_| self.works)
+            && self.good.as_ref().is_none_or(|good| !Arc::ptr_eq(good, launcher))
+        {
+            self.good = Some(Arc::clone(launcher));
+            self.failed_reload.take_if(|_| !self.is_restoring);
+        }
+    }
+
+    /// The release that is deployed now. This process enters its directory.
+    fn deployed(&self, work: &Work) -> std::io::Result<Release> {
+        if let Some(folder) = &self.folder
+            && let Err(error) = std::env::set_current_dir(folder)
+        {
+            log::warn!("staying in the old folder: {}: {error}", folder.display());
+        }
+        Release::current(
+            work.words(),
+            self.folder.is_some() && self.folder != std::env::current_dir().ok(),
+        )
     }
 
     /// Returns true while it is loaded, unless the last attempt has failed.
@@ -154,8 +196,12 @@ fn sources() -> u64 {
 }
 
 /// Loads the code. If the pool has no worker to spare, an additional process tries it first.
-async fn prepare(work: Work, is_alone: bool) -> std::io::Result<Result<Launcher, String>> {
-    Ok(match Launcher::new(work).await? {
+async fn prepare(
+    work: Work,
+    release: std::io::Result<Arc<Release>>,
+    is_alone: bool,
+) -> std::io::Result<Result<Launcher, String>> {
+    Ok(match Launcher::new(work, release?).await? {
         Ok(launcher) if is_alone && !launcher.is_ready_at_once() => {
             launcher.try_out().await?.map(|()| launcher)
         }
@@ -169,20 +215,17 @@ impl Pool {
         self.code.complaint.clear();
         self.code.failed_log.clear();
         self.code.failures = 0;
-        self.load();
+        self.load(None);
     }
 
-    /// Begins to load the user's code.
-    pub fn load(&mut self) {
+    /// Begins to load the user's code: that of an earlier release, or else the deployed one.
+    pub fn load(&mut self, earlier: Option<Arc<Release>>) {
         if self.ending.is_some() {
             return;
         }
         let code = &mut self.code;
-        if let Some(folder) = &code.folder
-            && let Err(error) = std::env::set_current_dir(folder)
-        {
-            log::warn!("staying in the old folder: {}: {error}", folder.display());
-        }
+        code.is_restoring = earlier.is_some();
+        let release = earlier.map_or_else(|| code.deployed(&self.options.work).map(Arc::new), Ok);
         code.files.iter_mut().for_each(|(file, before)| *before = stamp(file));
         if self.options.reload {
             code.sources = sources();
@@ -194,7 +237,7 @@ impl Pool {
         let (events, work, number) = (self.events.clone(), self.options.work.clone(), code.loads);
         let is_alone = matches!(&self.workers[..], [only] if only.state == State::Running);
         code.loading = Some(tokio::spawn(async move {
-            let loaded = prepare(work, is_alone).await;
+            let loaded = prepare(work, release, is_alone).await;
             let loaded = loaded.unwrap_or_else(|error| Err(format!("cannot be started: {error}")));
             events.send(Event::Loaded(number, Box::new(loaded)));
         }));
@@ -206,27 +249,61 @@ impl Pool {
             return;
         }
         code.loading = None;
-        let now = Instant::now();
         let launcher = match launcher {
             Ok(launcher) => launcher,
             Err(why) => {
-                code.complain(&why);
+                code.complain(&why, !code.is_restoring);
                 (code.failures, code.slow_at) = (code.failures + 1, None);
-                code.retry = Some(now + pause(code.failures, START_PAUSE_MAX));
+                code.retry = Some(Instant::now() + pause(code.failures, START_PAUSE_MAX));
                 return;
             }
         };
         (code.works, code.failures) = (launcher.is_ready_at_once(), 0);
         code.complaint.clear();
+        self.workers.iter_mut().for_each(|worker| worker.is_outdated = true);
+        self.switch_to(Arc::new(launcher));
+        self.code.files.clear();
+        self.code.list_files();
+    }
+
+    /// Handles the failed start of a worker with the current code.
+    pub fn note_broken_code(&mut self, why: &str) {
+        let code = &mut self.code;
+        code.complain(why, !code.works && !code.is_restoring);
+        let Some(current) = code.launcher.as_ref().filter(|_| code.loading.is_none()) else {
+            return;
+        };
+        // Files that were changed in place have only survived in a template.
+        let has_survived = |good: &Arc<Launcher>| match good.is_ready_at_once() {
+            true => good.is_alive(),
+            false => !good.release.shares_files_with(&current.release) && !good.release.is_gone(),
+        };
+        if let Some(good) = code.good.clone().filter(|good| !code.works && has_survived(good)) {
+            log::warn!("the pool continues with {}, until the next reload", good.release.name());
+            code.works = true;
+            for worker in &mut self.workers {
+                worker.is_outdated =
+                    !worker.release.as_ref().is_some_and(|it| Arc::ptr_eq(it, &good.release));
+            }
+            self.switch_to(good);
+        } else if current.release.is_gone()
+            && code
+                .deployed(&self.options.work)
+                .is_ok_and(|it| !it.shares_files_with(&current.release))
+        {
+            self.load(None);
+        }
+    }
+
+    /// Starts all further workers with this launcher.
+    fn switch_to(&mut self, launcher: Arc<Launcher>) {
         if let Some(limits) = launcher.task_limits() {
             self.attempts.set_task_limits(limits.clone());
         }
-        code.launcher = Some(Arc::new(launcher));
-        code.manner = Rc::default();
-        code.files.clear();
-        code.list_files();
+        (self.code.launcher, self.code.manner) = (Some(launcher), Rc::default());
+        let now = Instant::now();
         for worker in &mut self.workers {
-            (worker.is_outdated, worker.failed_starts) = (true, 0);
+            worker.failed_starts = 0;
             if let State::Pausing(until) = &mut worker.state {
                 *until = now;
             }
@@ -258,7 +335,10 @@ impl Pool {
         }
         let has_none = code.launcher.is_none() && code.loading.is_none();
         if has_none && code.retry.is_none_or(|at| at <= now) {
-            return self.load();
+            // If the last good release fails too, the deployed one gets every second attempt.
+            let good = code.good.as_ref().filter(|_| code.failures == 0 || !code.is_restoring);
+            let good = good.map(|good| Arc::clone(&good.release));
+            return self.load(good);
         }
         if self.options.reload && now - code.checked >= CHECK_EVERY {
             code.checked = now;

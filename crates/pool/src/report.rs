@@ -29,8 +29,12 @@ impl Pool {
                 recovery_ms: (figures.recovery.as_secs_f64() * 1e4).round() / 10.0,
                 job: worker.jobs.front().map(|job| job.identity.sequence.to_string()),
                 busy_ms: worker.busy().map(|busy| busy.as_millis() as u64),
+                release: process.and(worker.release.as_ref()).map(|release| release.name()),
             }
         });
-        PoolReport::new(queue, self.waiting.len(), workers.collect())
+        let waiting = self.waiting.len() + self.sessions.parked_count();
+        let mut report = PoolReport::new(queue, waiting, workers.collect());
+        report.failed_reload.clone_from(&self.code.failed_reload);
+        report
     }
 }

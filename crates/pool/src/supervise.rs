@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
@@ -70,6 +71,7 @@ impl Pool {
         let Some(launcher) = launcher else { return };
         let (pool, mark) = (self.families.pool, self.families.next_mark());
         self.workers[number].restart(mark);
+        self.workers[number].release = Some(Arc::clone(&launcher.release));
         self.workers[number].manner = Rc::clone(&self.code.manner);
         let (events, start) = (self.events.clone(), self.workers[number].start);
         tokio::spawn(async move {
@@ -116,14 +118,14 @@ impl Pool {
     }
 
     fn note_failed_start(&mut self, number: usize, why: &str) {
-        if self.ending.is_none() && !self.workers[number].is_outdated {
-            self.code.complain(why);
-        }
         let worker = &mut self.workers[number];
         // A failure of old code says nothing about the new one.
         worker.failed_starts += u32::from(!worker.is_outdated);
         let pause = pause(worker.failed_starts, START_PAUSE_MAX);
         worker.state = State::Pausing(Instant::now() + pause);
+        if self.ending.is_none() && !worker.is_outdated {
+            self.note_broken_code(why);
+        }
     }
 
     pub fn react(&mut self, number: usize, happening: Happening) {
@@ -227,7 +229,12 @@ impl Pool {
         // The last lines of its log often say more.
         let log = process.log.last_lines();
         let last = &log[log.ceil_char_boundary(log.len().saturating_sub(LOG_BYTES_MAX))..];
-        let error = JobError { traceback: log.clone(), ..JobError::new([last, &why].concat()) };
+        let error = JobError {
+            traceback: log.clone(),
+            // A crash may have nothing to do with the job, so even a call runs again.
+            deliveries_max: if verdict.is_none() { u32::MAX } else { 0 },
+            ..JobError::new([last, &why].concat())
+        };
         self.workers[number].figures.errors += 1;
         match verdict {
             Some(Verdict::PoolEnded) => {
@@ -363,7 +370,7 @@ impl Pool {
     /// Ends the processes that failed workers have left behind, and removes zombies.
     pub fn end_families(&mut self) {
         let mut own = HashSet::from([self.guard.pid()]);
-        own.extend(self.code.launcher.as_ref().and_then(|launcher| launcher.template()));
+        own.extend(self.code.launcher.iter().chain(&self.code.good).filter_map(|it| it.template()));
         let processes = self.workers.iter().filter_map(|worker| worker.process.as_ref());
         own.extend(processes.map(|process| process.pid.as_raw_pid() as u32));
         self.families.sweep(&own);

@@ -40,7 +40,7 @@ impl Pool {
     pub fn stop_cancelled(&mut self) {
         let Some(cancelled) = &self.cancelled else { return };
         let jobs = self.workers.iter_mut().flat_map(|worker| &mut worker.jobs);
-        for job in jobs.chain(&mut self.waiting) {
+        for job in jobs.chain(&mut self.waiting).chain(self.sessions.parked.iter_mut().flatten()) {
             job.claim.is_cancelled |= job.claim.is_among(cancelled);
         }
         self.stop_marked();
@@ -50,7 +50,7 @@ impl Pool {
         let is_cancelled = |job: &Job| job.is_cancelled;
         let (cancelled, rest): (Vec<_>, _) = self.waiting.drain(..).partition(is_cancelled);
         self.waiting = rest.into();
-        self.returning.extend(cancelled);
+        self.returning.extend(cancelled.into_iter().chain(self.sessions.unpark(is_cancelled)));
         for number in 0..self.workers.len() {
             if self.workers[number].jobs.iter().any(is_cancelled) {
                 self.take_back(number);

@@ -3,12 +3,14 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::input::is_long;
 use super::job::Job;
 use super::lines::Manner;
 use super::process::Process;
+use super::release::Release;
 
 /// Jobs that a fast worker may have at a time, so that it does not wait for the next one.
 const AHEAD_MAX: usize = 64;
@@ -62,6 +64,8 @@ pub struct Worker {
     pub mark: u64,
     /// Whether the process runs an old version of the code.
     pub is_outdated: bool,
+    /// Where its code comes from.
+    pub release: Option<Arc<Release>>,
     /// The jobs that the process has, oldest first.
     pub jobs: VecDeque<Job>,
     /// Jobs that the process has answered, and sessions that belong to it.
@@ -111,6 +115,7 @@ impl Worker {
             started: now,
             mark: 0,
             is_outdated: false,
+            release: None,
             jobs: VecDeque::new(),
             answers: 0,
             sessions: 0,

@@ -13,6 +13,9 @@ pub const PARTS: &str = "ringway-parts";
 /// The header of an answer that is not a whole result: `progress`, `more` for a part that is not
 /// the last one, or `failed` for the error that has ended the job.
 pub const PART: &str = "ringway-part";
+/// The header of an answer in several messages with the attempt that has sent it, unless that is
+/// the first one.
+pub const ATTEMPT: &str = "ringway-attempt";
 /// The header of a step's message that tells its instance from an earlier one with the same id. The
 /// answer repeats it.
 pub const RUN: &str = "ringway-run";
@@ -76,6 +79,12 @@ pub const ON_FAILURE: &str = "ringway-on-failure";
 
 /// The header of a step that its workflow sends again if it fails, so it needs no dead letter.
 pub const REPEATS: &str = "ringway-repeats";
+
+/// The header of a step whose failure another step handles, so it needs no dead letter.
+pub const CAUGHT: &str = "ringway-caught";
+
+/// The beginning of the headers of a step that have the results of earlier steps.
+pub const RESULT: &str = "ringway-result-";
 
 /// The header of an error after which a workflow must not send the step again.
 pub const FINAL: &str = "ringway-final";

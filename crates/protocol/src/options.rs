@@ -99,6 +99,13 @@ pub const LEASE_MS_MAX: u32 = 12 * 3600 * 1000;
 /// consumer reports which jobs begin. Earlier servers accept it, but would refuse a new field.
 pub const POOL_LEASE_MS: u32 = LEASE_MS_MAX - 1;
 
+/// The lease that a delivery to a pool reports if its jobs continue their sessions: the previous
+/// job of each was delivered to this subscription, and was done. The real lease is a little longer.
+pub const CONTINUING_LEASE_MS: u32 = LEASE_MS_MAX - 1_000;
+/// The time to live of a call without a deadline: a year. The server looks for abandoned calls only
+/// in queues whose messages can expire.
+pub const CALL_TTL_MS: u64 = 365 * 24 * 3_600_000;
+
 /// What a pool tells the server with the lease of its subscription. An earlier server learns only
 /// from the first job that begins that the consumer is a pool.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

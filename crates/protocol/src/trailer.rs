@@ -1,8 +1,8 @@
 //! Headers that follow a payload, because the attributes of its record have no room for them.
 //!
-//! A message of SQS can have such long ones. The server stores and delivers them as a part of the
-//! payload, and a consumer separates them. The header [`TRAILER`] has their bytes. Each is as
-//! follows, with lengths as big-endian u32:
+//! A message of SQS can have such long ones, and so can the step of a workflow. The server stores
+//! and delivers them as a part of the payload, and a consumer separates them. The header
+//! [`TRAILER`] has their bytes. Each is as follows, with lengths as big-endian u32:
 //!
 //! ```text
 //!  | length | name | length | type | 1, or 2 if binary | length | value |
@@ -15,6 +15,11 @@ use crate::record::{self, Attribute, Record};
 pub const TRAILER: &str = "sqs:trailer";
 /// Begins the names of headers that have a meaning for the server. In a trailer they have none.
 pub const RESERVED: &str = "ringway-";
+
+/// Returns true if a header with this name counts in a trailer.
+fn is_allowed(name: &str) -> bool {
+    !name.starts_with(RESERVED) || name.starts_with(record::RESULT)
+}
 
 /// A header in a trailer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,12 +35,18 @@ pub struct Entry<'a> {
 impl<'a> Entry<'a> {
     /// Appends the entry.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let fields = [self.name.as_bytes(), self.kind.as_bytes(), self.value];
-        for (at, field) in fields.into_iter().enumerate() {
-            out.extend((at == 2).then_some(1 + u8::from(self.kind.starts_with("Binary"))));
+        Self::begin(out, self.name, self.kind, self.value.len());
+        out.extend_from_slice(self.value);
+    }
+
+    /// Appends all of an entry that precedes its value.
+    pub fn begin(out: &mut Vec<u8>, name: &str, kind: &str, value_bytes: usize) {
+        for field in [name, kind] {
             out.extend((field.len() as u32).to_be_bytes());
-            out.extend_from_slice(field);
+            out.extend_from_slice(field.as_bytes());
         }
+        out.push(1 + u8::from(kind.starts_with("Binary")));
+        out.extend((value_bytes as u32).to_be_bytes());
     }
 
     /// Removes the first entry from a trailer, unless that is empty or invalid.
@@ -57,7 +68,7 @@ impl<'a> Entry<'a> {
 /// Returns the headers that a consumer gets of a trailer.
 pub(crate) fn headers(mut trailer: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {
     let all = std::iter::from_fn(move || Entry::cut(&mut trailer));
-    all.filter(|it| !it.name.starts_with(RESERVED)).map(|it| (it.name, it.value))
+    all.filter(|it| is_allowed(it.name)).map(|it| (it.name, it.value))
 }
 
 impl<'a> Record<'a> {
@@ -99,7 +110,7 @@ pub fn write_delivered(out: &mut Vec<u8>, attributes: &[Attribute<'_>], payload:
         if let Attribute::Header { name, value } = *attribute {
             let bytes = 1 + name.len() + value.len();
             let fits = name.len() <= u8::MAX.into() && bytes <= room.min(ATTRIBUTE_VALUE_BYTES_MAX);
-            if !fits && !name.starts_with(RESERVED) {
+            if !fits && is_allowed(name) {
                 Entry { name, kind: "Binary", value }.encode(&mut trailer);
                 continue;
             }

@@ -47,6 +47,7 @@ impl Store {
     pub fn memory_bytes(&self) -> u64 {
         let shared = self.heap_bytes()
             + self.callers.told.heap_bytes()
+            + self.callers.absent.heap_bytes()
             + self.books.reader.heap_bytes()
             + self.rationed.groups.heap_bytes()
             + self.segments.wanted_bytes.get();

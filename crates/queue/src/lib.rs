@@ -65,6 +65,7 @@ pub use self::replay::salvage::{Loss, Omissions, Salvage};
 pub use self::replay::slices::Replay;
 pub use self::state::caller::{Caller, Post, is_progress};
 pub use self::state::control::schedules::OWNER_REFUSED;
+pub use self::state::departures::Mark;
 pub use self::state::free::Wanted;
 pub use self::state::groups::GroupNumber;
 pub use self::state::leases::{Consumer, Late};

@@ -181,8 +181,18 @@ pub const MOVED_LETTER_KEPT_MS: u64 = 30 * 86_400_000;
 pub const JOB_ERRORS_MAX: usize = 10;
 /// Schedules of one queue.
 pub const SCHEDULES_PER_QUEUE_MAX: usize = 1_000_000;
-/// Nanoseconds that a message waits for the subscription of its session while that has no credit.
+/// Nanoseconds that a message waits for a busy subscription which does not keep its sessions.
 pub const SESSION_WAIT_NS: u64 = 1_000_000_000;
+/// The longest single wait for one that keeps them. Each wait records two changes, and lasts
+/// through a restart.
+pub(crate) const SESSION_STAY_NS: u64 = 5 * SESSION_WAIT_NS;
+/// Nanoseconds without a consumer of its reply queue after which a caller has left, and the same
+/// after a start or a failover.
+pub(crate) const CALLER_AWAY_NS: u64 = 2_000_000_000;
+pub(crate) const CALLER_AWAY_AT_START_NS: u64 = 30_000_000_000;
+/// Callers that have left and withdrawn calls that a shard remembers at least. It forgets the
+/// oldest ones when it has twice as many.
+pub const DEPARTURES_MAX: usize = 8_192;
 /// Nanoseconds that a job which one pool has refused waits for another one, before a pool is chosen
 /// again. Each choice records two changes.
 pub(crate) const REFUSED_WAIT_NS: u64 = 10_000_000_000;

@@ -4,6 +4,7 @@ pub(crate) mod answers;
 pub(crate) mod attempts;
 pub(crate) mod blobs;
 pub(crate) mod browse;
+mod calls;
 mod claims;
 pub(crate) mod clear;
 pub(crate) mod declare;

@@ -6,6 +6,7 @@ pub(crate) mod catalog;
 pub(crate) mod control;
 pub(crate) mod dedup;
 pub(crate) mod delayed;
+pub(crate) mod departures;
 pub(crate) mod ending;
 pub(crate) mod features;
 pub(crate) mod free;

@@ -199,7 +199,8 @@ impl Turn<'_> {
         tasks.filter(|task| task.progress == Progress::Caught).count() as u32
     }
 
-    /// Refuses the result of a step that chooses if it names a step that does not follow.
+    /// Refuses the result of a step that chooses if it is no choice, or names a step that does not
+    /// follow.
     pub(crate) fn check_choice(&self, at: usize, result: &[u8]) -> Result<(), String> {
         if !self.definition.steps[at].chooses {
             return Ok(());
@@ -207,7 +208,12 @@ impl Turn<'_> {
         let steps = &self.definition.steps;
         let next = steps.iter().filter(|step| step.after.contains(&at));
         let names: Vec<&str> = next.map(|step| step.name.as_str()).collect();
-        let chosen = chosen(result);
+        let chosen = chosen(result).ok_or_else(|| {
+            format!(
+                "its result chooses no step: return some of {}, or [] to skip all",
+                names.join(", ")
+            )
+        })?;
         match chosen.iter().find(|name| !names.contains(&name.as_str())) {
             None => Ok(()),
             Some(unknown) => Err(format!(
@@ -253,20 +259,22 @@ impl Turn<'_> {
 }
 
 /// Returns the names of steps in the result of a step that chooses the next ones: a text, or JSON
-/// that is a text, a list of texts, or an object with one of them as `next`.
-pub(crate) fn chosen(result: &[u8]) -> Vec<String> {
+/// that is a text, a list of texts, or an object with one of them as `next`. Only an empty list
+/// chooses none of them.
+pub(crate) fn chosen(result: &[u8]) -> Option<Vec<String>> {
     let text = |name: &Value| name.as_str().map_or_else(|| name.to_string(), Into::into);
     let names = |value: &Value| match value {
-        Value::Null => Vec::new(),
-        Value::Array(names) => names.iter().map(text).collect(),
-        name => vec![text(name)],
+        Value::Null => None,
+        Value::Array(names) => Some(names.iter().map(text).collect()),
+        name => Some(vec![text(name)]),
     };
     match serde_json::from_slice::<Value>(result) {
-        Ok(Value::Object(object)) => object.get("next").map_or_else(Vec::new, names),
+        Ok(Value::Object(object)) => object.get("next").and_then(names),
         Ok(value) => names(&value),
         Err(_) => {
             let text = String::from_utf8_lossy(result);
-            text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(Into::into).collect()
+            let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
+            Some(Vec::from_iter(names.map(String::from))).filter(|names| !names.is_empty())
         }
     }
 }

@@ -1,9 +1,12 @@
 //! What a message means that has arrived in the queue of a workflow.
 
-use ringway_protocol::record::{CORRELATION, FINAL, PART, REPLY_TO, RESTRICTED};
+use ringway_protocol::record::{CORRELATION, FINAL, PART, REPLY_TO, RESTRICTED, RUN};
 use ringway_protocol::{QueueName, Record};
 
 use crate::messages::is_id;
+
+/// The header [`PART`] of the offer that names the dead letter of a step.
+pub const LETTER: &[u8] = b"letter";
 
 /// A message that has arrived in the queue of a workflow.
 #[derive(PartialEq, Eq, Debug)]
@@ -42,10 +45,11 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Returns the id of the instance that a message starts, if its producer has chosen one: the id of
-/// the message, or else its key.
+/// Returns the id of the instance that a message starts, if its producer has chosen one. Only
+/// the step of another workflow has that in its key.
 pub fn id_of_start<'a>(record: &Record<'a>) -> Option<&'a str> {
-    let chosen = [record.own_id(), record.traits().key].into_iter().flatten();
+    let of_parent = record.header(RUN).and_then(|_| record.traits().key);
+    let chosen = [record.own_id(), of_parent].into_iter().flatten();
     chosen.filter_map(|id| std::str::from_utf8(id).ok()).find(|id| is_id(id))
 }
 
@@ -126,7 +130,7 @@ mod tests {
     fn any_other_message_starts_an_instance() {
         let start = |id, caller| Arrived::Start { id, caller, input: Some(b"payload") };
         check(&[], start(None, None));
-        check(&[Attribute::Key(b"4711")], start(Some("4711"), None));
+        check(&[Attribute::Key(b"ann")], start(None, None));
         let header = |name, value| Attribute::Header { name, value };
         check(&[Attribute::Key(b"ann"), header(record::ID, b"4711")], start(Some("4711"), None));
         let call = [header(REPLY_TO, b"replies"), header(CORRELATION, b"7")];

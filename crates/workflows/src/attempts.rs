@@ -1,6 +1,8 @@
 //! Attempts of tasks that end without a result: they fail, take too long, are repeated by hand, or
 //! are cancelled. The message of such an attempt is withdrawn.
 
+use std::ops::Range;
+
 use ringway_protocol::{Code, Rejection};
 
 use crate::advance::{LONG_INPUT, Turn};
@@ -92,6 +94,27 @@ impl Turn<'_> {
         Ok(())
     }
 
+    /// Notes the dead letter of an attempt, so that it is withdrawn when it cannot run any more.
+    /// Refuses it with `Conflict` if that is so already.
+    pub fn note_letter(
+        &mut self,
+        place: (usize, usize),
+        attempt: u32,
+        letter: Stored,
+    ) -> Result<(), Rejection> {
+        let withdrawal =
+            Withdrawal { is_letter: true, ..Withdrawal::new(place, attempt, Some(letter)) };
+        if !self.instance.keeps(&withdrawal) {
+            return Err(NOT_NEEDED);
+        }
+        // An earlier letter of the attempt was redriven.
+        let is_earlier =
+            |it: &Withdrawal| it.is_letter && (it.place, it.attempt) == (place, attempt);
+        self.instance.withdrawals.retain(|it| !is_earlier(it));
+        self.add_withdrawal(withdrawal);
+        Ok(())
+    }
+
     /// Begins the next attempt of a task, or fails it if it has none left.
     fn try_again(&mut self, (at, task): (usize, usize), why: &[u8]) {
         let attempt = self.instance.task((at, task)).attempt;
@@ -121,8 +144,9 @@ impl Turn<'_> {
         self.settle(at);
     }
 
-    /// Ends attempts that have taken too long, and waits that are over.
-    pub fn pass_time(&mut self) {
+    /// Ends attempts that have taken too long, and waits that are over. An attempt from before the
+    /// beginning of `grace_ms` lasts until its end, since a worker may be waiting to report it.
+    pub fn pass_time(&mut self, grace_ms: Range<u64>) {
         let now = self.now;
         let due = self.instance.tasks().filter(|(_, task)| task.is_due_at(now));
         for (at, task) in due.map(|(place, _)| place).collect::<Vec<_>>() {
@@ -131,6 +155,12 @@ impl Turn<'_> {
                 let attempt = self.instance.task((at, task)).attempt;
                 *self.instance.task((at, task)) =
                     Task { has_waited: true, ..self.attempt(at, attempt) };
+                self.task_changed(at, task);
+                continue;
+            }
+            let until_ms = &mut self.instance.task((at, task)).until_ms;
+            if grace_ms.contains(&now.ms) && *until_ms <= grace_ms.start + timeout_ms {
+                *until_ms = grace_ms.end;
                 self.task_changed(at, task);
                 continue;
             }

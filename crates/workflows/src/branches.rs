@@ -43,7 +43,8 @@ impl Turn<'_> {
         let is_left_out = |after: &usize| {
             self.definition.steps[*after].chooses
                 && is(Stage::Done)(after)
-                && !chosen(&self.instance.steps[*after].tasks[0].text).contains(name)
+                && chosen(&self.instance.steps[*after].tasks[0].text)
+                    .is_none_or(|names| !names.contains(name))
         };
         !after.is_empty() && after.iter().all(is(Stage::Skipped))
             || after.iter().any(is_left_out)

@@ -76,6 +76,8 @@ pub struct Step {
     pub each: Option<usize>,
     /// The steps whose results the message has as headers.
     pub results: Vec<usize>,
+    /// Whether the definition lists them. Otherwise they are all steps in `after`.
+    pub lists_results: bool,
     /// Whether the result names the steps that follow.
     pub chooses: bool,
     pub delay_ms: u64,
@@ -465,6 +467,7 @@ impl Written {
             tolerates: self.tolerate.unwrap_or(0),
             has_json_items: self.json_items == Some(true),
             results: after.iter().copied().filter(is_wanted).collect(),
+            lists_results: self.results.is_some(),
             after,
             input: self.input.as_ref().and_then(index),
             each: self.each.as_ref().and_then(index),

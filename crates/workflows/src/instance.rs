@@ -367,6 +367,16 @@ impl Instance {
         task.is_some_and(|it| it.attempt == attempt && it.progress == Progress::Recalled)
     }
 
+    /// Returns true if a withdrawal is about a dead letter that an operator can still redrive.
+    pub fn keeps(&self, withdrawal: &Withdrawal) -> bool {
+        let (step, task) = withdrawal.place;
+        let may_run = |it: &Task| it.progress == Progress::Failed || it.progress.is_under_way();
+        withdrawal.is_letter
+            && self.status.is_open()
+            && (self.steps.get(step).and_then(|it| it.tasks.get(task)))
+                .is_some_and(|it| it.attempt == withdrawal.attempt && may_run(it))
+    }
+
     /// Returns true if the instance has this part.
     pub fn has(&self, part: Part) -> bool {
         match part {

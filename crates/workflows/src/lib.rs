@@ -16,6 +16,7 @@
 //! | `attempts` | what failures, timeouts, retries and cancellation change |
 //! | `results` | the results of steps, as later steps and callers get them |
 //! | `messages` | the messages that steps become |
+//! | `earlier` | the results of earlier steps as headers |
 //! | `long` | the payloads that are too long for a message |
 //! | `headers` | the headers that a step or a schedule may give its messages |
 //! | `arrived` | what the messages in the queue of a workflow mean |
@@ -34,6 +35,8 @@ mod attempts;
 mod branches;
 #[cfg(feature = "engine")]
 mod definition;
+#[cfg(feature = "engine")]
+mod earlier;
 #[cfg(feature = "engine")]
 mod given;
 #[cfg(feature = "engine")]
@@ -63,7 +66,7 @@ mod workflow;
 #[cfg(feature = "engine")]
 pub use advance::Now;
 #[cfg(feature = "engine")]
-pub use arrived::{id_of_start, is_result, names_step};
+pub use arrived::{LETTER, id_of_start, is_result, names_step};
 #[cfg(feature = "engine")]
 pub use definition::{DEFINITION_BYTES_MAX, Definition};
 #[cfg(feature = "engine")]

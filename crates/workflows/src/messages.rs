@@ -8,19 +8,18 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use ringway_protocol::limits::{
-    ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_BYTES_MAX, PAYLOAD_BYTES_MAX,
-};
+use ringway_protocol::limits::{ATTRIBUTES_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringway_protocol::record::{
-    ATTEMPTS, CORRELATION, FINAL, PART, REPEATS, REPLY_TO, RUN, TASK, TENANT, TIMEOUT,
+    ATTEMPTS, CAUGHT, CORRELATION, FINAL, ID, PART, REPEATS, REPLY_TO, RUN, TASK, TENANT, TIMEOUT,
 };
 use ringway_protocol::{Attribute, record};
 
 use crate::SUFFIX;
 use crate::advance::Now;
 use crate::definition::{At, Definition, Step};
+use crate::earlier::{Earlier, OMITTED};
 use crate::headers::HEADER_BYTES;
-use crate::instance::{Caller, Instance, Origin, Stage, Status};
+use crate::instance::{Caller, Instance, Origin, Status};
 use crate::long::LongPayload;
 use crate::results::{append_item, call_of, done_tasks, item, items, moment_in, outcome, result};
 use crate::show::{failure, reason};
@@ -34,12 +33,6 @@ const NESTED_MAX: u32 = 16;
 /// The header that tells a step which failure it follows, and the most bytes of its value.
 const FAILURE: &str = "ringway-failure";
 const FAILURE_BYTES_MAX: usize = 500;
-/// The beginning of the headers with the results of earlier steps.
-const RESULT: &str = "ringway-result-";
-/// Results with fewer bytes than this always get their header.
-const SHORT_RESULT_BYTES: usize = 1_000;
-/// The header with the names of the steps whose results have no header.
-const OMITTED: &str = "ringway-omitted";
 /// Bytes of an attribute besides its value, and of the one that refers to a blob.
 const ATTRIBUTE_BYTES: usize = 3;
 const BLOB_BYTES: usize = ATTRIBUTE_BYTES + 16;
@@ -122,23 +115,27 @@ pub fn payload(
     })
 }
 
-/// Returns the payload of a task's message, and the long payload if it needs one instead.
+/// Returns the payload of a task's message with its trailer, or else the long payload that it needs
+/// for these.
 fn contents(
     of: (&Definition, &Instance),
     place: (usize, usize),
+    (mut trailer, trailer_bytes): (LongPayload, usize),
     lists: &mut Lists,
 ) -> Result<(Vec<u8>, Option<LongPayload>), String> {
-    let step = &of.0.steps[place.0];
-    let long = match (payload(of, place, PAYLOAD_BYTES_MAX, lists)?, step.task.as_deref()) {
-        (None, task) => LongPayload::join(of.1, step.input.ok_or(TOO_LONG)?, task),
+    let (step, mut long) = (&of.0.steps[place.0], LongPayload::default());
+    match (payload(of, place, PAYLOAD_BYTES_MAX, lists)?, step.task.as_deref()) {
+        (None, task) => long = LongPayload::join(of.1, step.input.ok_or(TOO_LONG)?, task),
         (Some(mut payload), task) => {
             task.into_iter().for_each(|name| payload = call_of(name, &payload));
-            if payload.len() <= PAYLOAD_BYTES_MAX {
+            if payload.len() + trailer_bytes <= PAYLOAD_BYTES_MAX {
+                payload.extend(trailer.next_piece(of.1));
                 return Ok((payload, None));
             }
-            LongPayload::whole(payload)
+            long.add_bytes(payload);
         }
-    };
+    }
+    long.append(trailer);
     // An instance does not take a blob as its input.
     if step.starts_workflow() { Err(TOO_LONG.into()) } else { Ok((Vec::new(), Some(long))) }
 }
@@ -178,6 +175,7 @@ pub fn message(
         (TASK, step.task.as_deref().map(str::as_bytes)),
         (ATTEMPTS, retries.map(|_| &b"1"[..])),
         (REPEATS, retries.filter(|retries| attempt <= *retries).map(|_| &b"1"[..])),
+        (CAUGHT, (child.is_none() && definition.handles_failure_of(at)).then_some(b"1")),
         (TIMEOUT, time_limit.as_deref().map(str::as_bytes)),
         (FAILURE, failure),
     ];
@@ -185,20 +183,20 @@ pub fn message(
     let own = step.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
     attributes.extend(headers.chain(own).map(|(name, value)| Attribute::Header { name, value }));
     let priority = step.priority.unwrap_or(*priority);
-    let (payload, long) = contents((definition, instance), (at, task), lists)?;
     attributes.extend((priority > 0).then_some(Attribute::Priority(priority)));
     let bytes = |attribute: &Attribute<'_>| match attribute {
         Attribute::Header { name, value } => HEADER_BYTES + name.len() + value.len(),
         _ => ATTRIBUTE_BYTES + 1,
     };
-    let used =
-        attributes.iter().map(bytes).sum::<usize>() + usize::from(long.is_some()) * BLOB_BYTES;
+    let used = attributes.iter().map(bytes).sum::<usize>() + BLOB_BYTES;
     // An instance gets only the payload of its message.
-    let results = match &child {
-        None => results((definition, instance), at, ATTRIBUTES_BYTES_MAX.saturating_sub(used))?,
-        Some(_) => Vec::new(),
+    let Earlier { headers, trailer, trailer_bytes } = match &child {
+        None => Earlier::of((definition, instance), at, ATTRIBUTES_BYTES_MAX.saturating_sub(used))?,
+        Some(_) => Earlier::default(),
     };
-    attributes.extend(results.iter().map(|(name, value)| Attribute::Header { name, value }));
+    let (payload, long) =
+        contents((definition, instance), (at, task), (trailer, trailer_bytes), lists)?;
+    attributes.extend(headers.iter().map(|(name, value)| Attribute::Header { name, value }));
     attributes.extend(child.as_ref().map(|child| Attribute::Key(child.as_bytes())));
     let queue = step.work.queue().ok_or("the step has no queue")?;
     Ok(Outgoing { long, ..write(queue, &attributes, &payload)? })
@@ -277,42 +275,6 @@ fn write(queue: &str, attributes: &[Attribute<'_>], payload: &[u8]) -> Result<Ou
     Ok(Outgoing { queue: queue.to_owned(), record: bytes, long: None, is_answer: false })
 }
 
-/// Returns the headers with the results of earlier steps, and one that names the results that are
-/// too long for a header. Fails if the short ones need more than `room` bytes.
-fn results(
-    (definition, instance): (&Definition, &Instance),
-    at: usize,
-    room: usize,
-) -> Result<Vec<(String, Vec<u8>)>, String> {
-    let step = &definition.steps[at];
-    let (mut headers, mut omitted) = (Vec::new(), Vec::new());
-    let bytes = |(name, value): &(String, Vec<u8>)| HEADER_BYTES + name.len() + value.len();
-    let fits = |header: &_| bytes(header) <= ATTRIBUTE_BYTES + ATTRIBUTE_VALUE_BYTES_MAX;
-    for from in step.results.iter().filter(|from| instance.steps[**from].stage == Stage::Done) {
-        let name = &*definition.steps[*from].name;
-        let Some(value) = result((definition, instance), *from, ATTRIBUTE_VALUE_BYTES_MAX) else {
-            omitted.push(name);
-            continue;
-        };
-        let is_optional =
-            value.len() >= SHORT_RESULT_BYTES || [step.input, step.each].contains(&Some(*from));
-        let header = Some(([RESULT, name].concat(), value.into_owned()));
-        match header.filter(|header| fits(header) || !is_optional) {
-            Some(header) => headers.push(header),
-            None => omitted.push(name),
-        }
-    }
-    if !omitted.is_empty() {
-        headers.push((OMITTED.to_owned(), omitted.join(",").into_bytes()));
-    }
-    if headers.iter().all(fits) && headers.iter().map(bytes).sum::<usize>() <= room {
-        return Ok(headers);
-    }
-    Err("the results of the steps before it do not fit the headers of its message, which have \
-         1 KiB each and 4 KiB together: name those that it needs with results = [\"STEP\"]"
-        .into())
-}
-
 /// Returns the message that tells the end of an instance: to its caller if `task` is 0, otherwise
 /// to the queue of finished instances.
 fn end(
@@ -350,10 +312,15 @@ fn end(
         Attribute::Header { name: "ringway-workflow", value: workflow.as_bytes() },
         Attribute::Header { name: "ringway-state", value: instance.status.as_str().as_bytes() },
     ];
+    let queue = definition.finished.as_deref().ok_or("there is no queue for it")?;
+    if queue.ends_with(SUFFIX) {
+        // So it starts one instance, also if it is sent again after a restart.
+        attributes.push(Attribute::Header { name: ID, value: id.as_bytes() });
+    }
     if has_failed && instance.status == Status::Done {
         attributes.push(Attribute::Header { name: OMITTED, value: b"result" });
     }
-    write(definition.finished.as_deref().ok_or("there is no queue for it")?, &attributes, &payload)
+    write(queue, &attributes, &payload)
 }
 
 /// Returns the answer for the caller of the instance with this id: a result or an error.

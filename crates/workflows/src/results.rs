@@ -57,6 +57,20 @@ pub fn result_bytes(instance: &Instance, step: usize) -> usize {
     instance.steps[step].tasks.iter().map(|task| task.text.trim_ascii().len()).sum()
 }
 
+/// Returns the exact length of the list of a step's results, unless it is more than `bytes_max`.
+pub fn list_bytes(instance: &Instance, step: usize, bytes_max: usize) -> Option<usize> {
+    if result_bytes(instance, step) > bytes_max {
+        return None;
+    }
+    let (tasks, mut item) = (&instance.steps[step].tasks, Vec::new());
+    let punctuation = 1 + tasks.len().max(1);
+    tasks.iter().try_fold(punctuation, |bytes, task| {
+        item.clear();
+        append_item(&mut item, task);
+        Some(bytes + item.len()).filter(|it| *it <= bytes_max)
+    })
+}
+
 /// Returns the tasks that have the result of a step.
 pub fn done_tasks(instance: &Instance, step: usize) -> &[Task] {
     let state = &instance.steps[step];

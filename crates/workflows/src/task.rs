@@ -8,6 +8,8 @@ use crate::instance::UNFIT;
 
 /// Bytes of an encoded task before its text.
 pub const ENCODED_BYTES: usize = 16;
+/// Marks the step of an encoded withdrawal that is about a dead letter. Since format 14.
+const LETTER_BIT: u16 = 1 << 15;
 
 /// How far one message of a step is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,6 +95,8 @@ pub struct Withdrawal {
     pub attempt: u32,
     /// `None` if it is not known where the message is.
     pub message: Option<Stored>,
+    /// Whether the message is the attempt's dead letter. That stays while it could run again.
+    pub is_letter: bool,
     /// Whether its queue was asked since the last inspection. This is not stored.
     pub is_asked: bool,
 }
@@ -185,19 +189,22 @@ impl Task {
 
 impl Withdrawal {
     pub fn new(place: (usize, usize), attempt: u32, message: Option<Stored>) -> Self {
-        Self { place, attempt, message, is_asked: false }
+        Self { place, attempt, message, is_letter: false, is_asked: false }
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.u16s([self.place.0 as u16, self.place.1 as u16]);
+        let letter = if self.is_letter { LETTER_BIT } else { 0 };
+        out.u16s([self.place.0 as u16 | letter, self.place.1 as u16]);
         out.u32s([self.attempt]);
         out.u64s(self.message.map_or([0; 2], |message| [message.queue.0, message.sequence]));
     }
 
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, Rejection> {
-        let place = (reader.u16()?.into(), reader.u16()?.into());
+        let step = reader.u16()?;
+        let place = ((step & !LETTER_BIT).into(), reader.u16()?.into());
         let (attempt, queue, sequence) = (reader.u32()?, QueueId(reader.u64()?), reader.u64()?);
-        Ok(Self::new(place, attempt, (queue.0 != 0).then_some(Stored { queue, sequence })))
+        let message = (queue.0 != 0).then_some(Stored { queue, sequence });
+        Ok(Self { is_letter: step & LETTER_BIT != 0, ..Self::new(place, attempt, message) })
     }
 }
 

@@ -25,18 +25,18 @@ mod starting;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::rc::Rc;
 
 use ringway_protocol::bytes::Reader;
-use ringway_protocol::record::{CORRELATION, RUN};
+use ringway_protocol::record::{CORRELATION, PART, RUN};
 use ringway_protocol::{Code, QueueId, Record, Rejection};
 
 use self::history::PACKED_BYTES_MAX;
 use self::rationing::{Rationing, Standing};
 use self::starting::{Beginning, origin_of};
 use crate::advance::{Now, Turn};
-use crate::arrived::{Arrived, Place};
+use crate::arrived::{Arrived, LETTER, Place};
 use crate::attempts::NOT_NEEDED;
 use crate::definition::{Definition, Step};
 use crate::instance::{Caller, Instance, Origin, Part, Status};
@@ -181,7 +181,7 @@ impl Marks {
             status: Some(instance.status),
             wake_ms: earlier(None, instance.forget_ms),
             is_watched: instance.status.is_open() || !instance.withdrawals.is_empty(),
-            withdraws: instance.withdrawals.iter().any(|withdrawal| !withdrawal.is_asked),
+            withdraws: instance.withdrawals.iter().any(|it| !it.is_asked && !instance.keeps(it)),
             size,
             ended: has_ended.then_some((instance.forget_ms, is_packable)),
             ..Self::default()
@@ -248,6 +248,8 @@ pub struct Workflow {
     inspection: (u64, Option<Rc<str>>),
     /// Answers for callers that have no instance. They are not stored.
     rebuffs: Vec<Send>,
+    /// The time after the last start in which workers can report what they have done meanwhile.
+    grace_ms: Range<u64>,
     counts: [u64; Status::ALL.len()],
     open_bytes: u64,
     awaited: awaiting::Awaited,
@@ -428,8 +430,8 @@ impl Workflow {
         Some((place, owner, &definition.steps[definition.find(place.step)?]))
     }
 
-    /// Follows a step that has returned from the dead letters to the place in the payload of
-    /// `offer`.
+    /// Follows a step that has become a dead letter, or has returned from the dead letters, to the
+    /// place in the payload of `offer`.
     ///
     /// # Errors
     /// `Conflict` if the step must not run, and another code if that is not known yet.
@@ -442,7 +444,10 @@ impl Workflow {
         let place = offer.header(CORRELATION).and_then(Place::read).ok_or(NOT_NEEDED)?;
         let mut reader = Reader::new(offer.payload);
         let message = Stored { queue: QueueId(reader.u64()?), sequence: reader.u64()? };
-        let adopt = |turn: &mut Turn<'_>, task| turn.adopt(task, place.attempt, message);
+        let adopt = |turn: &mut Turn<'_>, task| match offer.header(PART) {
+            Some(LETTER) => turn.note_letter(task, place.attempt, message),
+            _ => turn.adopt(task, place.attempt, message),
+        };
         self.change_task(place, offer, now, record, adopt).unwrap_or(Err(NOT_NEEDED))
     }
 
@@ -499,6 +504,11 @@ impl Workflow {
         [wake, alarm, inspection, packing, forgetting, rationing].into_iter().flatten().min()
     }
 
+    /// Lets no attempt that has begun until now time out within this time.
+    pub fn await_workers(&mut self, now_ms: u64, grace_ms: u64) {
+        self.grace_ms = now_ms..now_ms + grace_ms;
+    }
+
     /// Ends waits and steps that take too long, and deletes instances that ended long ago: at most
     /// `most` instances in one call.
     pub fn wake(&mut self, most: usize, now: Now, record: Recorder<'_>) {
@@ -513,11 +523,12 @@ impl Workflow {
                 self.remove(&id, record);
                 continue;
             }
+            let grace_ms = self.grace_ms.clone();
             self.change(&id, now, record, |turn| {
                 if is_over {
                     turn.instance.forget_ms = now.ms + FORGET_AGAIN_MS;
                 }
-                turn.pass_time();
+                turn.pass_time(grace_ms);
             });
         }
     }

@@ -87,7 +87,7 @@ impl Route {
             // Each part has a history and dead letters of its own.
             Ask::History {} | Ask::DeadLetters(_) => Self::Usual,
             Ask::Options {} | Ask::Controls {} | Ask::Summary {} | Ask::Move(_) => Self::FirstPart,
-            Ask::Watch {} | Ask::WaitWatch(_) => Self::FirstPart,
+            Ask::Watch {} | Ask::WaitWatch(_) | Ask::Withdraw(_) => Self::FirstPart,
             Ask::SetSchedule(_) | Ask::RemoveSchedule(_) | Ask::Schedules(_) => Self::FirstPart,
             Ask::PauseSchedule(_) | Ask::ResumeSchedule(_) | Ask::RunSchedule(_) => Self::FirstPart,
             Ask::Begin(job) => Self::Lease(LeaseId(job.lease)),

@@ -166,7 +166,8 @@ impl<'p> Pool<'p> {
             && !self.stopper.is_stopped()
             && let Some((record, after)) = record::first(rest)
         {
-            let error = attempt(work, &Job { record });
+            let sent = if record.has_attributes() { record.as_sent() } else { record };
+            let error = attempt(work, &Job { record: sent });
             if error.is_some() || record.has_attributes() && record.header(REPLY_TO).is_some() {
                 special.push((index, error));
             }

@@ -74,7 +74,7 @@ impl Gate {
         use Kind::{Declare, Open};
         let kind = Kind::from_number(frame.header.kind);
         if kind == Some(Kind::Control) {
-            return Ok(self.place_declared(user, frame));
+            return Ok(self.place_in_control(user, frame));
         }
         if !matches!(kind, Some(Declare | Open | Kind::Put | Kind::Transfer | Kind::Publish)) {
             return Ok(None);
@@ -111,15 +111,18 @@ impl Gate {
         if bytes.len() > FRAME_BYTES_MAX { Err(NO_ROOM) } else { Ok(Some(bytes)) }
     }
 
-    /// Returns the body of a declaration with a patch, if it names a reply queue.
-    fn place_declared(&self, user: UserId, frame: Frame<'_>) -> Option<Vec<u8>> {
-        key_of(frame).filter(|key| key == "declare")?;
+    /// Returns the body of a declaration with a patch or of a withdrawal, if it names a reply queue.
+    fn place_in_control(&self, user: UserId, frame: Frame<'_>) -> Option<Vec<u8>> {
+        key_of(frame).filter(|key| key == "declare" || key == "withdraw")?;
         let (id, json) = frame.body.split_at(8);
-        let Ok(Ask::Declare(mut declare)) = from_json(str::from_utf8(json).ok()?) else {
-            return None;
+        let mut ask = from_json(str::from_utf8(json).ok()?).ok()?;
+        let name = match &mut ask {
+            Ask::Declare(declare) => &mut declare.name,
+            Ask::Withdraw(call) => &mut call.reply_to,
+            _ => return None,
         };
-        declare.name = self.place(user, &declare.name)?;
-        let body = [id, to_json(&Ask::Declare(declare)).as_bytes()].concat();
+        *name = self.place(user, name)?;
+        let body = [id, to_json(&ask).as_bytes()].concat();
         (body.len() <= FRAME_BYTES_MAX).then_some(body)
     }
 

@@ -26,8 +26,9 @@ from workflows import DEFINITIONS
 
 T = TypeVar("T")
 
-CALLS = ["plain", "plain", "long", "stumbling", "broken", "rejected", "session"]
-KINDS = [*CALLS, *DEFINITIONS, "fan", "fan", "parent"]
+CALLS = ["plain", "plain", "long", "stumbling", "broken", "rejected", "session", "stream"]
+CALLS += ["counted"] * 6
+KINDS = [*CALLS, *DEFINITIONS, "fan", "fan", "parent", "saga", "saga", "saga"]
 TASKS = ["unique", "revoked", "revoked", "replayed"]
 TASKS_AT_ONCE = 4
 """Tasks come in groups, so that they reach the limits of their queue."""
@@ -87,12 +88,14 @@ class User:
 
         def send(case: str) -> ringway.Call:
             ledger.note("asked", case=case, kind=kind, session=session)
+            # The counted sessions last for the whole round, and their calls come from many threads.
+            own = f"{self.name}.{queue}.{hash(case) % 2}" if kind == "counted" else session
             call = self.queues[queue].call
-            return call(case, session=session, headers={"step": kind}, timeout=self.patience)
+            return call(case, session=own, headers={"step": kind}, timeout=self.patience)
 
         for _ in self.polls():
             sent = [(case, self.insist(partial(send, case))) for case in cases]
-            cases = [case for case, call in sent if not has_outcome(case, call)]
+            cases = [case for case, call in sent if not has_outcome(case, kind, call)]
             if not cases:
                 return
 
@@ -261,9 +264,12 @@ class Producer:
             self.note_job("recalled", case)
 
 
-def has_outcome(case: str, call: ringway.Call) -> bool:
+def has_outcome(case: str, kind: str, call: ringway.Call) -> bool:
     """Waits for a call and notes its outcome. Returns false if it had no effect."""
     try:
+        if kind == "stream":
+            parts = [(it.attempt, it.payload.decode()) for it in call if not it.is_result]
+            ledger.note("streamed", case=case, parts=parts)
         note_outcome(case, "done", call.result().decode())
     except ringway.JobFailed as error:
         note_outcome(case, "failed", str(error))

@@ -40,6 +40,16 @@ def run(job: ringway.Job, work: dict[str, object]) -> Iterator[None]:
         note("ended", worker=threading.get_native_id(), failed=failed)
 
 
+def count(case: str, job: ringway.Job, cache: dict[bytes, int]) -> None:
+    """Adds one to the count of a job's session, which is the length of a file."""
+    session = job.headers["ringway-session"]
+    with mark(session.decode(), "count").open("ab", buffering=0) as file:
+        known = cache.get(session, -1) if job.continues_session else file.tell()
+        file.write(b".")
+        cache[session] = file.tell()
+    note("counted", case=case, session=session.decode(), known=known, stored=cache[session] - 1)
+
+
 def mark(case: str, what: str) -> Path:
     """The file by which a gated step says that it has `begun`, or its caller that it is `open`."""
     return PATH.with_name(f"{case}.{what}")

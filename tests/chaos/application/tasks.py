@@ -13,6 +13,7 @@ import ringway
 import ledger
 
 LONG_BYTES = 150_000
+COUNTS: dict[bytes, int] = {}
 
 
 def handle(job: ringway.Job) -> str:
@@ -43,6 +44,14 @@ def work(job: ringway.Job, case: str, step: str, attempt: int) -> str:
         ledger.mark(case, "begun").touch()
         while ledger.PATH.exists() and not ledger.mark(case, "open").exists():
             time.sleep(0.02)
+    if step == "counted":
+        ledger.count(case, job, COUNTS)
+    if step == "stream":
+        for part in "0123":
+            job.progress(part)
+            time.sleep(0.1)
+    if step == "ship":
+        time.sleep(0.5)
     if step == "long":
         job.progress("half of it")
         return f"{step}({text})".ljust(LONG_BYTES, ".")

@@ -6,6 +6,7 @@ const readline = require("readline");
 
 const LEDGER = process.env.CHAOS_LEDGER;
 const LONG_BYTES = 150000;
+const counts = new Map();
 
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const mark = (name, what) => path.join(path.dirname(LEDGER), `${name}.${what}`);
@@ -15,6 +16,17 @@ function note(entry, fields) {
   const at_us = Number(process.hrtime.bigint() / 1000n);
   const line = JSON.stringify({ at_us, entry, worker: process.pid, ...fields });
   fs.appendFileSync(LEDGER, `\n${line}\n`);
+}
+
+// Adds one to the count of a job's session, which is the length of a file.
+function count(job, name) {
+  const session = job.headers["ringway-session"];
+  const file = mark(session, "count");
+  fs.appendFileSync(file, ".");
+  const stored = fs.statSync(file).size - 1;
+  const known = job.continues_session ? (counts.get(session) ?? -1) : stored;
+  counts.set(session, stored + 1);
+  note("counted", { case: name, session, known, stored });
 }
 
 async function work(job, name, step, attempt) {
@@ -30,6 +42,13 @@ async function work(job, name, step, attempt) {
   if (step === "gated") {
     fs.writeFileSync(mark(name, "begun"), "");
     while (fs.existsSync(LEDGER) && !fs.existsSync(mark(name, "open"))) await sleep(20);
+  }
+  if (step === "counted") count(job, name);
+  if (step === "stream") {
+    for (const progress of "0123") {
+      answer({ job: job.job, progress });
+      await sleep(100);
+    }
   }
   if (step === "long") {
     answer({ job: job.job, progress: "half of it" });

@@ -39,6 +39,10 @@ DEFINITIONS = {
         gated = { queue = "@jobs", timeout = "500ms" }
         never = { queue = "@scripts", after = ["gated"] }
     """,
+    "saga": """
+        ship = { queue = "@jobs", timeout = "3s" }
+        refund = { queue = "@scripts", after_failure = ["ship"], cancel = true }
+    """,
     "cancelled": """
         gated = { queue = "@scripts" }
         never = { queue = "@jobs", after = ["gated"] }

@@ -16,7 +16,8 @@ import (
 )
 
 type step struct {
-	Queue, Put, Task, Key                    string
+	Queue, Put, Task, Key, Call, Session     string
+	Moves                                    bool
 	Args                                     []json.RawMessage
 	Priority, Attempts, Concurrency, Version int
 	TimeoutMS                                time.Duration `json:"timeout_ms"`
@@ -56,12 +57,26 @@ func (s *step) run() error {
 	if err != nil {
 		return err
 	}
-	if s.Put == "" {
-		return q.Work(ctx, s.Concurrency, s.handle, ringway.DrainTimeout(s.DrainMS*time.Millisecond))
+	if s.Put == "" && s.Call == "" {
+		options := []ringway.WorkOption{ringway.DrainTimeout(s.DrainMS * time.Millisecond)}
+		if s.Moves {
+			options = append(options, ringway.WorkMoveSessions())
+		}
+		return q.Work(ctx, s.Concurrency, s.handle, options...)
 	}
 	payload, err := json.Marshal(call{s.Task, s.Args})
 	if err != nil {
 		return err
+	}
+	if s.Call != "" {
+		line := s.Call
+		_, err := q.CallWithParts(ctx, payload, func(part ringway.Part) {
+			line += fmt.Sprintf(" %d:%s", part.Attempt, part.Payload)
+		}, ringway.Session(s.Session), ringway.AttemptsMax(s.Attempts))
+		if err != nil {
+			return note("answers", fmt.Sprintf("%s %q", line, err))
+		}
+		return note("answers", line+" done")
 	}
 	put := func() error {
 		_, err := q.Put(ctx, payload, ringway.JobID(s.Put), ringway.Task(s.Task), ringway.Key(s.Key),
@@ -91,11 +106,25 @@ func (s *step) handle(ctx context.Context, job *ringway.Job) error {
 	case task == "run":
 		var id, does string
 		err := errors.Join(json.Unmarshal(c.Args[0], &id), json.Unmarshal(c.Args[1], &does))
-		return errors.Join(err, note("runs", id), do(ctx, does))
+		if job.ContinuesSession() {
+			id += "+"
+		}
+		if err = errors.Join(err, note("runs", id)); err == nil && does == "stream" {
+			return stream(ctx, job)
+		}
+		return errors.Join(err, do(ctx, does))
 	default:
 		return ringway.Refuse(fmt.Errorf("no task %s", task))
 	}
 	return nil
+}
+
+func stream(ctx context.Context, job *ringway.Job) error {
+	err := job.Progress(ctx, []byte("one"))
+	if job.Deliveries == 1 {
+		return errors.Join(err, errors.New("it has failed"))
+	}
+	return errors.Join(err, job.Progress(ctx, []byte("two")))
 }
 
 func do(ctx context.Context, does string) error {

@@ -1,5 +1,7 @@
 //! What the server makes of the outcome of a job, together with workflows, users and `--data`.
 
+mod calls;
+mod sagas;
 mod sessions;
 mod users;
 mod workflows;

@@ -33,7 +33,7 @@ fn the_backlog_of_a_session_stays_in_its_queue_also_after_a_restart() {
 }
 
 #[test]
-fn a_session_moves_only_if_its_subscription_is_busy_or_gone() {
+fn a_session_stays_with_its_subscription_until_that_is_gone() {
     let folder = tempfile::tempdir().expect("a folder");
     let arguments = ["--shards", "1", "--data", folder.path().to_str().expect("a path")];
     let server = Server::start(&arguments);
@@ -57,18 +57,16 @@ fn a_session_moves_only_if_its_subscription_is_busy_or_gone() {
     client.put(jobs, &["long", "short"]).expect("put");
     let (long, short) = (next(&mut first), next(&mut second));
     client.ack(&short, &[short.all()]).expect("acknowledged");
-    let begun = Instant::now();
     put(&client, jobs, of_session("a")).expect("put");
-    let moved = next(&mut second);
-    assert!(begun.elapsed() >= Duration::from_secs(1), "it has waited for the first one");
-    assert_eq!(moved.message(0).expect("one").deliveries, 1);
-    for taken in [long, moved] {
-        client.ack(&taken, &[taken.all()]).expect("acknowledged");
-    }
-    drop(second);
+    assert!(second.next(Duration::from_secs(3)).expect("no error").is_none(), "it has moved");
+    client.ack(&long, &[long.all()]).expect("acknowledged");
+    let stayed = next(&mut first);
+    assert_eq!(stayed.message(0).expect("one").deliveries, 1);
+    client.ack(&stayed, &[stayed.all()]).expect("acknowledged");
+    drop(first);
     put(&client, jobs, of_session("a")).expect("put");
-    assert_eq!(text(&next(&mut first), None), "a");
-    drop((first, client, server));
+    assert_eq!(text(&next(&mut second), None), "a");
+    drop((second, client, server));
     let server = Server::start(&arguments);
     assert_eq!(figure(&server.client(), "jobs", "messages"), 1, "the log has all of this");
 }

@@ -5,9 +5,9 @@ use ringway_client::{FullPolicy, Workflow, WorkflowList};
 use super::*;
 
 /// Of the queues with these names, some are on the shard of the workflow and some on the other one.
-const STEPS: [&str; 4] = ["step-a", "step-b", "step-c", "step-d"];
+pub const STEPS: [&str; 4] = ["step-a", "step-b", "step-c", "step-d"];
 
-fn defined(client: &Client, name: &str, definition: &str) -> Workflow {
+pub fn defined(client: &Client, name: &str, definition: &str) -> Workflow {
     let workflow = client.workflow(name);
     workflow.define(definition).expect("defined");
     workflow
@@ -90,7 +90,12 @@ fn a_later_start_with_the_id_of_an_instance_is_a_duplicate_or_a_dead_letter() {
     defined(&client, "order", "[a]\nqueue = 'a'\n");
     let letters = client.declare("order.flow.dead", None).expect("declared");
     client.pause(letters, Paused::Puts).expect("this does not lose the letter");
-    server.queue(&["put", "order.flow", "x", "x", "y", "--key", "ann", "--delay", "50ms"]).well();
+    let flow = client.open("order.flow").expect("found");
+    for input in ["x", "x", "y"] {
+        // This is how a step of another workflow names its instance.
+        let start = NewMessage::new(input).key("ann").header("ringway-run", "1");
+        put(&client, flow, start.delay(Duration::from_millis(50))).expect("put");
+    }
     until("one is refused", || figure(&client, "order.flow", "dead_lettered") == 1);
     assert_eq!(figure(&client, "order.flow", "duplicates"), 1);
     assert_eq!(text(&take(&client, "a"), None), "x");
@@ -235,7 +240,7 @@ fn each_caller_of_a_workflow_gets_its_own_result() {
         let answer = server.client().request(flow, payload, PATIENCE).expect("an answer");
         assert_eq!(answer.payload(), payload.as_bytes());
     }
-    let ask = || client.request_message(flow, NewMessage::new("first").key("4711"), PATIENCE);
+    let ask = || client.request_message(flow, NewMessage::new("first").id("4711"), PATIENCE);
     assert_eq!(ask().expect("an answer").payload(), b"first");
     assert!(ask().is_err_and(|error| error.to_string().contains("has an instance '4711'")));
     let stolen = client.take(flow, &TakeOptions::default()).expect_err("it is the workflow's");

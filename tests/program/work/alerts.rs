@@ -35,6 +35,17 @@ fn workers_that_cannot_start() {
 
 #[ignore = "needs promtool"]
 #[test]
+fn a_deploy_that_has_failed() {
+    let (server, pool) = started(GATED);
+    Scrape::when(&[&server.address], |it| it.sum("pool_workers_running") == 1.0);
+    pool.write("import no_such_module");
+    pool.signal("HUP");
+    let failed = Scrape::when(&[&server.address], |it| it.entries("deploy_failed") > 0);
+    Recording::of(&failed).fires(&["RingwayDeployFailed"]);
+}
+
+#[ignore = "needs promtool"]
+#[test]
 fn workers_that_crash_in_each_job() {
     let (server, _pool) = started("import os\ndef handle(job):\n    os._exit(3)");
     let runs = |it: &Scrape| it.sum("pool_workers_running") == 1.0;

@@ -1,9 +1,9 @@
 //! Which lines end a job, and which lines of the log belong to its error.
 
-use ringway_client::{Client, QueueId, QueueOptions};
+use ringway_client::{Client, NewMessage, QueueId, QueueOptions};
 
 use super::jobs::ask;
-use super::{PATIENCE, Pool, wait};
+use super::{PATIENCE, Pool};
 use crate::command::Server;
 
 /// A pool with one worker that runs a script, on a queue with this limit of deliveries.
@@ -21,20 +21,21 @@ fn answers_with_and_without_a_number_can_be_mixed() {
         case $job in
             *numbered*) echo "{\"job\":$n,\"payload\":\"one\"}" ;;
             *plain*) echo '{"payload":"two"}' ;;
-            *) echo '{}' ;;
+            *) echo '{}'; echo '{"payload":null}'; echo "{\"job\":$n}" ;;
         esac
     done"#;
     let server = Server::start(&["--shards", "1"]);
-    let (client, queue, _pool) = shell(&server, 1, script);
+    let (client, queue, pool) = shell(&server, 1, script);
     let answers = ["numbered", "", "numbered", "plain"].map(|job| ask(&client, queue, job));
     assert_eq!(answers, ["one", "", "one", "two"]);
+    pool.wait_for_log("an answer without a result needs");
 }
 
 #[test]
 fn a_program_that_logs_lines_like_answers_needs_the_current_number() {
     let script = r#"while read -r job; do
         n=${job#*'"job":'}; n=${n%%,*}
-        echo '{}'
+        echo '{"payload":""}'
         if [ -n "$last" ]; then
             echo '{"payload":{"user":1}}'; echo "{\"job\":$last,\"error\":\"late\"}"
             echo "{\"job\":$n,\"result\":1}"; echo "{\"job\":$n,\"payload\":1,\"progress\":1}"
@@ -52,7 +53,7 @@ fn a_program_that_logs_lines_like_answers_needs_the_current_number() {
 #[test]
 fn a_second_answer_is_not_taken_for_the_next_job() {
     let script = r#"while read -r job; do
-        echo '{}'; until [ -e go ]; do sleep 0.02; done; echo '{"payload":"late"}'
+        echo '{"payload":""}'; until [ -e go ]; do sleep 0.02; done; echo '{"payload":"late"}'
     done"#;
     let server = Server::start(&["--shards", "1"]);
     let (client, queue, pool) = shell(&server, 1, script);
@@ -80,12 +81,16 @@ fn the_error_of_a_crash_has_no_lines_of_earlier_jobs() {
 }
 
 #[test]
-fn a_job_that_fails_again_and_again_is_logged() {
-    let script = r#"while read -r job; do echo >>runs; echo '{"error":"no","retry":0}'; done"#;
+fn each_failure_is_logged_with_time_job_and_attempt() {
+    let script = r#"while read -r job; do printf '%s\n' '{"error":"no\nway","retry":0}'; done"#;
     let server = Server::start(&["--shards", "1"]);
-    let (client, queue, pool) = shell(&server, 0, script);
-    client.put(queue, &["job"]).expect("put");
-    wait("it has run often", || pool.lines("runs").len() >= 20);
-    let lines = pool.log().matches("a job fails repeatedly").count();
-    assert!((1..5).contains(&lines), "{}", pool.log());
+    let (client, queue, pool) = shell(&server, 20, script);
+    client.put_job(queue, &NewMessage::new("").id("order-7")).expect("put");
+    pool.wait_for_log("in attempt 20");
+    let log = pool.log();
+    for attempt in 1..=20 {
+        let text = format!(r#"("order-7") in attempt {attempt} has failed: "no\nway""#);
+        let line = log.lines().find(|line| line.ends_with(&text)).expect(&text);
+        humantime::parse_rfc3339(&line[1..25]).expect("it begins with the time");
+    }
 }

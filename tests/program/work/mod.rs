@@ -7,6 +7,7 @@ mod failures;
 mod jobs;
 mod languages;
 mod outcomes;
+mod releases;
 mod starting;
 mod stuck;
 mod waiting;

@@ -115,7 +115,7 @@ fn a_program_that_does_one_job_and_exits_fails_no_other() {
     let options = QueueOptions { deliveries_max: 1, ..QueueOptions::default() };
     let queue = client.declare("jobs", Some(options)).expect("declared");
     client.put(queue, &["a", "b", "c"]).expect("put");
-    let script = "read -r job; echo job >>begun; echo '{}'; sleep 0.05";
+    let script = r#"read -r job; echo job >>begun; echo '{"payload":""}'; sleep 0.05"#;
     let pool = Pool::start(&server, "", &["-n", "1", "--", "sh", "-c", script]);
     wait("all jobs are settled", || figure(&client, queue, "messages") == 0);
     assert_eq!(pool.lines("begun").len(), 3);

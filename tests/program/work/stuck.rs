@@ -10,7 +10,7 @@ use crate::command::Server;
 
 #[test]
 fn a_worker_that_reads_no_job_is_logged_and_gets_jobs_when_it_reads() {
-    let script = r#"until [ -e go ]; do sleep 0.02; done; while read -r job; do echo '{}'; done"#;
+    let script = r#"until [ -e go ]; do sleep 0.02; done; while read -r job; do echo '{"payload":""}'; done"#;
     let server = Server::start(&["--shards", "1"]);
     let (client, queue, pool) = shell(&server, 1, script);
     client.put(queue, &["job"]).expect("put");
@@ -21,7 +21,7 @@ fn a_worker_that_reads_no_job_is_logged_and_gets_jobs_when_it_reads() {
 
 #[test]
 fn the_deadline_replaces_a_worker_that_reads_no_job() {
-    let script = r#"[ -e go ] || sleep 1000; while read -r job; do echo '{}'; done"#;
+    let script = r#"[ -e go ] || sleep 1000; while read -r job; do echo '{"payload":""}'; done"#;
     let server = Server::start(&["--shards", "1"]);
     let client = server.client();
     let queue = client.declare("jobs", None).expect("declared");

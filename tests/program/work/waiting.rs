@@ -56,12 +56,10 @@ fn a_program_that_dies_of_the_signal_for_its_pool_uses_no_delivery() {
     assert_eq!(figure(&client, queue, "ready"), 1);
 }
 
-#[test]
-fn a_session_moves_if_its_worker_stays_busy() {
-    let server = Server::start(&["--shards", "1"]);
+/// A pool of two workers, of which one has the sessions `a` and `c`, and is busy with `a`.
+fn busy_pool(server: &Server, queue: QueueId, flags: &[&str]) -> (Pool, [Vec<u8>; 2]) {
     let client = server.client();
-    let queue = client.declare("jobs", None).expect("declared");
-    let pool = Pool::start(&server, GATED, &["-n", "2", "--python", "tasks:handle"]);
+    let pool = Pool::start(server, GATED, &[&["-n2", "--python", "tasks:handle"], flags].concat());
     pool.wait_for_workers("both are idle", |workers| {
         workers.iter().filter(|worker| worker["state"] == "idle").count() == 2
     });
@@ -69,7 +67,38 @@ fn a_session_moves_if_its_worker_stays_busy() {
     assert!(a != b && a == c, "new sessions go to the worker with the fewest");
     put(&client, queue, &NewMessage::new("wait").header("ringway-session", "a"));
     wait("the long job has begun", || pool.lines("begun").len() == 4);
-    assert_eq!(worker_of(&client, queue, "c"), b);
+    (pool, [a, b])
+}
+
+#[test]
+fn a_session_moves_from_a_busy_worker_if_the_pool_allows_that() {
+    let server = Server::start(&["--shards", "1"]);
+    let client = server.client();
+    let queue = client.declare("jobs", None).expect("declared");
+    let (_pool, [_, idle]) = busy_pool(&server, queue, &["--move-sessions"]);
+    assert_eq!(worker_of(&client, queue, "c"), idle);
+}
+
+#[test]
+fn a_session_waits_for_its_worker_and_holds_up_no_other() {
+    for is_killed in [false, true] {
+        let server = Server::start(&["--shards", "1"]);
+        let client = server.client();
+        let queue = client.declare("jobs", None).expect("declared");
+        let (pool, [busy, idle]) = busy_pool(&server, queue, &[]);
+        std::thread::scope(|threads| {
+            let waiting = threads.spawn(|| worker_of(&client, queue, "c"));
+            wait("the pool has it", || figure(&client, queue, "leased") == 2);
+            std::thread::sleep(std::time::Duration::from_secs(2));
+            assert!((0..20).all(|_| worker_of(&client, queue, "b") == idle));
+            assert!(!waiting.is_finished());
+            if is_killed {
+                signal(String::from_utf8_lossy(&busy).parse().expect("a number"), "KILL");
+            }
+            pool.touch("go");
+            assert_eq!(waiting.join().expect("an answer") != busy, is_killed);
+        });
+    }
 }
 
 #[test]

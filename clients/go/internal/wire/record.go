@@ -79,8 +79,8 @@ func CutHeader(attribute []byte) (name, value []byte, ok bool) {
 	return attribute[1:end], attribute[end:], true
 }
 
-// TrailerHeaders yields the headers in the trailer of a message of SQS, up to the first incomplete
-// one. It leaves out the names that are reserved for the server.
+// TrailerHeaders yields the headers in the trailer of a message of SQS or a step, up to the first
+// incomplete one. It leaves out the reserved names, except those of results.
 func TrailerHeaders(trailer []byte) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		r := NewReader(trailer)
@@ -91,7 +91,8 @@ func TrailerHeaders(trailer []byte) iter.Seq2[string, []byte] {
 		}
 		for len(r.rest) > 0 {
 			name, _, _, value := string(field()), field(), r.U8(), field()
-			if r.short || !strings.HasPrefix(name, "ringway-") && !yield(name, value) {
+			counts := !strings.HasPrefix(name, "ringway-") || strings.HasPrefix(name, "ringway-result-")
+			if r.short || counts && !yield(name, value) {
 				return
 			}
 		}

@@ -7,7 +7,7 @@ with each loop. Short requests wait in a thread. The wait for a job's end needs 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -17,6 +17,7 @@ from ringway.core.arguments import Seconds
 from ringway.core.calls import read_result
 from ringway.core.control import JobDetails
 from ringway.core.deadline import Timeout
+from ringway.core.parts import Part
 from ringway.core.ticket import Callback
 from ringway.errors import ClientClosed, NoSuchQueue
 from ringway.outlet import ServerOutlet
@@ -75,7 +76,47 @@ class _Home:
 async def _sleep_in_server(
     outlet: ServerOutlet, queue: int, wait: dict[str, Any], timeout: Timeout
 ) -> Any:
-    loop, carrier = asyncio.get_running_loop(), outlet.client.carrier
+    carrier, (reply, waiter) = outlet.client.carrier, _reply_from_thread()
+    look = requests.control(queue, "show", wait["id"])
+    request = requests.sleeping(requests.control(queue, "wait", wait), look)
+    carrier.tell(carrier.engine.start, request, timeout, waiter)
+    try:
+        return await reply
+    finally:
+        if reply.cancelled():
+            with suppress(ClientClosed):
+                carrier.tell(carrier.engine.note_departure)
+
+
+async def parts_of(begin: Callable[[], Any]) -> AsyncIterator[Part]:
+    """The parts of the call that a blocking function makes. A cancellation gives the call up."""
+    if substitutes:
+        for part in await begin().parts_in_loop():
+            yield part
+        return
+
+    def leave(begun: asyncio.Future[blocking.Call]) -> None:
+        if not begun.cancelled() and not begun.exception():
+            begun.result().leave()
+
+    beginning = asyncio.ensure_future(asyncio.to_thread(begin))
+    try:
+        call, is_over = await asyncio.shield(beginning), False
+        while not is_over:
+            reply, waiter = _reply_from_thread()
+            call.pass_next(waiter)
+            is_over = (part := await reply).is_result
+            yield part
+    finally:
+        if beginning.done():
+            leave(beginning)
+        else:
+            beginning.add_done_callback(leave)
+
+
+def _reply_from_thread() -> tuple[asyncio.Future[Any], Callback]:
+    """A future of the running loop, and the waiter with which the client's thread settles it."""
+    loop = asyncio.get_running_loop()
     reply: asyncio.Future[Any] = loop.create_future()
 
     def passing_to(settle: Callable[[Any], None]) -> Callable[[Any], None]:
@@ -89,13 +130,6 @@ async def _sleep_in_server(
 
         return pass_on
 
-    look = requests.control(queue, "show", wait["id"])
-    request = requests.sleeping(requests.control(queue, "wait", wait), look)
-    waiter = Callback(passing_to(reply.set_result), passing_to(reply.set_exception), reply.done)
-    carrier.tell(carrier.engine.start, request, timeout, waiter)
-    try:
-        return await reply
-    finally:
-        if reply.cancelled():
-            with suppress(ClientClosed):
-                carrier.tell(carrier.engine.note_departure)
+    return reply, Callback(
+        passing_to(reply.set_result), passing_to(reply.set_exception), reply.done
+    )

@@ -78,6 +78,17 @@ def refuse_uncommitted(id: str) -> None:
             )
 
 
+def refuse_call(on_commit: OnCommit) -> None:
+    """Raises if a put would wait for a commit, since its caller could never get the result."""
+    aliases = [database.alias for database in _in_transactions()]
+    wanted = "default" if on_commit is True else on_commit
+    if callable(on_commit) or (aliases and on_commit is None) or wanted in aliases:
+        raise InvalidArgument(
+            "the job would not see the changes of the open transaction: call the task after the"
+            " commit, or with on_commit=False"
+        )
+
+
 def is_only_in_test(database: Any) -> bool:
     """Whether its only transaction is that of a ``TestCase``, which never commits."""
     blocks = getattr(database, "atomic_blocks", ())

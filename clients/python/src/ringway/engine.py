@@ -401,12 +401,12 @@ class Engine:
         """Takes no more requests, waits for the answers of those that are there, and ends."""
         if self.state is State.CLOSED:
             return
+        self.mailbox.close()  # it withdraws its calls
         self._is_closing = True
         self.recall()
         self._router.close()
         self._enter(State.DRAINING)
         endpoints = self.endpoints() | set(self._apart.values())
-        self.mailbox.close()
         for request in settling.unread(lease for lease in self.fetched if not lease.lost):
             self.start(request, inf, Callback())
         for endpoint in endpoints:

@@ -17,7 +17,7 @@ from weakref import WeakSet
 
 from ringway.core import requests
 from ringway.core.answers import CORRELATION, Answers, Order
-from ringway.core.deadline import Deadline
+from ringway.core.deadline import ANSWER_SECONDS, Deadline
 from ringway.core.options import Options
 from ringway.core.parts import PART
 from ringway.core.question import Question
@@ -29,6 +29,7 @@ from ringway.errors import (
     DeadlineExceeded,
     Draining,
     Fate,
+    JobCancelled,
     NoSuchQueue,
     RingwayError,
     is_outage,
@@ -84,28 +85,36 @@ class Mailbox:
     def ask(self, question: Question) -> None:
         """Puts the job of a call. Its answer or error goes to the call's parts."""
         self._questions[question.key] = question
-        if (seconds := question.deadline.left()) != inf:
-            question.timer = self._loop.call_later(seconds, self._expire, question)
+        self._watch(question)
         self._declare()
         self._put(question)
 
     def end(self, question: Question, error: Exception) -> None:
-        """Ends a call with an error, unless it has ended."""
-        if question.may_be_held and not question.done() and not self._is_closed:
-            self._withdraw(question)
+        """Ends a call with an error, unless it has ended. Its job does not begin any more."""
+        is_refused = question.placed is None and not question.may_be_stored and _is_refusal(error)
+        # The time to live of a put does not count the time for which it was held.
+        has_expired = question.deadline.left() == 0 and not question.may_be_held
+        if question.done():
+            return
         question.parts.fail(error)
         self._forget_if_done(question)
+        if not is_refused and not has_expired:
+            self._withdraw(question)
+
+    def leave(self, question: Question) -> None:
+        """Notes that the caller has stopped waiting. A job that has begun can still answer."""
+        if question.may_be_held and question.placed is None:
+            self.end(question, JobCancelled("its caller had stopped waiting"))
+        elif not question.done():
+            self._withdraw(question)
 
     def close(self) -> None:
-        """Ends all calls, because the client is being closed. Their jobs are still put."""
+        """Ends all calls, because the client is being closed."""
         for mailbox in [self, *self._earlier]:
             mailbox._is_closed = True
             mailbox._fail_all(ClientClosed("the client was closed"))
 
     def _put(self, question: Question) -> None:
-        def is_obsolete() -> bool:
-            return question.done() and not self._is_closed
-
         def stored(placed: Placed) -> None:
             question.placed = placed
 
@@ -114,18 +123,17 @@ class Mailbox:
         if not question.begin_attempt():
             sentence = "the job may have been stored, and its queue would not know a repeat now"
             return self.end(question, ConnectionLost(sentence))
-        waiter = Callback(stored, partial(self._not_put, question), is_obsolete)
+        waiter = Callback(stored, partial(self._not_put, question), question.done)
         start = self._engine.start_apart if question.may_be_held else self._engine.start
         start(question.put, question.deadline, waiter)
 
     def _withdraw(self, question: Question) -> None:
-        """Keeps a job from beginning late. Its put may still be held, or may have been held for a
-        time that its time to live does not count."""
-        question.is_given_up = True
-        if question.placed is None:
+        if not question.is_withdrawn:
+            question.is_withdrawn = True
+            timeout = ANSWER_SECONDS if self._is_closed else None
+            self._engine.start(question.withdrawal(), timeout, Callback())
+        if question.may_be_held and question.placed is None:
             self._engine.withdraw(question.put)
-        elif removal := question.removal(question.placed):
-            self._engine.start(removal, None, Callback())
 
     def _not_put(self, question: Question, error: Exception) -> None:
         is_unknown = isinstance(error, RingwayError) and error.fate is Fate.UNKNOWN
@@ -137,6 +145,13 @@ class Mailbox:
         elif not question.may_be_stored or isinstance(error, ClientClosed | ConnectionLost):
             self.end(question, error)
         # Otherwise an earlier attempt may have stored the job, whose answer can still come.
+
+    def _watch(self, question: Question) -> None:
+        """Ends a call at its deadline, which progress may have moved."""
+        if (seconds := question.deadline.left()) == 0 and question.timer:
+            self._expire(question)
+        elif seconds != inf:
+            question.timer = self._loop.call_later(seconds, self._watch, question)
 
     def _expire(self, question: Question) -> None:
         self.end(question, DeadlineExceeded("no answer within the deadline", Fate.UNKNOWN))
@@ -226,7 +241,9 @@ class Mailbox:
                 continue
             if headers.get(PART) == b"failed" and question.deadline.left() == 0:
                 self._expire(question)  # the server reports that the job has expired
-            question.parts.add(message, headers.get(PART))
+            if question.parts.has_progress and question.deadline.is_default:
+                question.deadline = self._engine.deadline(None)
+            question.parts.add(message, headers)
             self._forget_if_done(question)
 
     def _look(self) -> None:
@@ -252,3 +269,9 @@ class Mailbox:
 def _unknown(error: Exception) -> Exception:
     """The error for a call whose job may be running."""
     return type(error)(str(error), Fate.UNKNOWN) if isinstance(error, RingwayError) else error
+
+
+def _is_refusal(error: Exception) -> bool:
+    """Whether this is the error of a put that has stored nothing."""
+    is_known = isinstance(error, RingwayError) and error.fate is not Fate.UNKNOWN
+    return is_known and not isinstance(error, JobCancelled)

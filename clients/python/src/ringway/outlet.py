@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
-from ringway.blocking import JobHandle, Queue, connect
+from ringway.blocking import Call, JobHandle, Queue, connect
 from ringway.core import arguments, requests
 from ringway.core.arguments import Label
 from ringway.core.calls import read_result
 from ringway.core.control import JobDetails
 from ringway.core.deadline import ANSWER_SECONDS, Timeout
-from ringway.core.records import PAYLOAD_BYTES_MAX, Record
+from ringway.core.parts import Part
+from ringway.core.records import PAYLOAD_BYTES_MAX, NewMessage, Record
 from ringway.core.replies import State
 from ringway.errors import Forbidden, NoSuchGroup, NoSuchQueue, RingwayError, TooLarge, Unsupported
 from ringway.putting import NewJob, Putting, put_all
@@ -58,6 +59,9 @@ class Outlet(Protocol):
     def put_many(self, jobs: Sequence[NewJob]) -> list[bool]:
         """Puts jobs in their order, and returns for each whether it was a duplicate."""
 
+    def call(self, job: NewJob, timeout: Timeout) -> Iterable[Part]:
+        """Puts a job whose caller waits for its progress and its result."""
+
     def job(self, id: Label) -> JobHandle[Any]:
         """The job with this id."""
 
@@ -94,6 +98,8 @@ class ServerOutlet:
         if losses != self._losses:
             prepared = self._prepared  # another thread may change this during the requests
             number, self.has_connected = self._confirm(queue, timeout), True
+            if number != prepared and self.app.options:
+                self._set_options(queue)
             track_ms = self.tracked_ms(queue, timeout)
             if number != prepared and not track_ms:
                 track_ms = self._begin_tracking(queue, timeout)
@@ -148,6 +154,15 @@ class ServerOutlet:
         """Puts jobs in their order, and returns for each whether it was a duplicate."""
         return put_all(self, jobs)
 
+    def call(self, job: NewJob, timeout: Timeout) -> Call:
+        """Puts a job whose caller waits for its progress and its result."""
+        message = NewMessage(id=job.id, **job.attributes)
+        try:
+            return self.queue(timeout).call_with(job.payload, message, timeout)
+        except NoSuchQueue:
+            self.forget_queue()
+            return self.queue(timeout).call_with(job.payload, message, timeout)
+
     def known_id(self) -> int | None:
         """The id that the queue had last; None while it has to be found."""
         return self._queue.known_id()
@@ -201,6 +216,13 @@ class ServerOutlet:
         except NoSuchQueue:
             self.forget_queue()
             return send(self._queue)
+
+    def _set_options(self, queue: Queue) -> None:
+        """A user who may not change the queue can still use it, if it has these options."""
+        try:
+            queue.declare_or_update(self.app.options)
+        except Forbidden as error:
+            raise Forbidden(f"the options of {self.name} cannot be set: {error}") from None
 
     def _begin_tracking(self, queue: Queue, timeout: Timeout) -> int:
         """Returns the milliseconds for which the queue tracks jobs afterwards."""

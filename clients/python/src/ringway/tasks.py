@@ -8,38 +8,61 @@ from __future__ import annotations
 import inspect
 import os
 import re
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import contextmanager
-from contextvars import ContextVar
 from functools import cache, partial, update_wrapper
 from itertools import groupby
 from math import ceil
+from random import random
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 from weakref import WeakSet
 
 from ringway import hooks
 from ringway.commits import OnCommit as OnCommit
 from ringway.commits import put_after_commit
-from ringway.core import arguments, hints
+from ringway.core import arguments, hints, streams, traces
 from ringway.core.annotations import Annotations, is_step
 from ringway.core.arguments import Label, Seconds, Text
 from ringway.core.calls import LimitedCall, read_call, task_in, write_call, write_result
-from ringway.core.job import ATTEMPTS, ON_FAILURE, TASK, TIMEOUT, CannotRun, Job, Reject, Terms
+from ringway.core.job import (
+    ATTEMPTS,
+    ON_FAILURE,
+    SESSION,
+    TASK,
+    TIMEOUT,
+    CannotRun,
+    Job,
+    Reject,
+    Terms,
+)
 from ringway.core.sources import Reading
-from ringway.errors import Conflict, InvalidArgument
+from ringway.errors import InvalidArgument
+from ringway.prepared import Prepared as Prepared
+from ringway.prepared import PreparedJob as PreparedJob
+from ringway.prepared import current
 
 if TYPE_CHECKING:
     from datetime import datetime
 
     from ringway import aio
     from ringway.blocking import JobHandle, Queue
+    from ringway.core.options import OptionValues
     from ringway.outlet import Outlet, ServerOutlet
     from ringway.pool.settings import Stop
-    from ringway.putting import NewJob
 
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
+Item = TypeVar("Item")
 H = TypeVar("H", bound=hooks.Hook)
 
 SHAPES_MAX = 16
@@ -48,13 +71,12 @@ substitutes: list[Callable[[Tasks], Outlet]] = []
 """The last of these replaces the server of all tasks: see :class:`ringway.testing.Pool`."""
 apps: WeakSet[Tasks] = WeakSet()
 """All of this process, so that a pool also finds the tasks behind a wrapper."""
-_current: ContextVar[Job] = ContextVar("job")
 
 
 def current_job() -> Job:
     """The job of the task that is running, for its ``id``, ``progress()`` and ``cancelled``."""
     try:
-        return _current.get()
+        return current.get()
     except LookupError:
         raise RuntimeError(
             "no job runs in this thread: put the task, or use ringway.testing.running()"
@@ -64,11 +86,13 @@ def current_job() -> Job:
 @contextmanager
 def running(job: Job) -> Iterator[Job]:
     """Makes a job the :func:`current_job` of tasks that are called directly."""
-    token = _current.set(job)
+    token, leave_trace = current.set(job), traces.enter(job)
     try:
         yield job
     finally:
-        _current.reset(token)
+        if leave_trace:
+            leave_trace()
+        current.reset(token)
 
 
 class Decorator(Protocol):
@@ -79,6 +103,12 @@ class Decorator(Protocol):
         self, function: Callable[P, Coroutine[Any, Any, T]], /
     ) -> Task[P, Coroutine[Any, Any, T], T]: ...
     @overload
+    def __call__(
+        self, function: Callable[P, AsyncIterator[T]], /
+    ) -> Task[P, AsyncIterator[T], list[T]]: ...
+    @overload
+    def __call__(self, function: Callable[P, Iterator[T]], /) -> Task[P, Iterator[T], list[T]]: ...
+    @overload
     def __call__(self, function: Callable[P, T], /) -> Task[P, T, T]: ...
 
 
@@ -88,6 +118,7 @@ class Tasks:
     Each process connects at its first put, with ``address`` and further arguments of
     :func:`ringway.connect`. If the queue tracks no jobs then, and the user may change that, it
     begins to keep their outcomes for ``track``. With ``track=None`` the queue stays as it is.
+    The queue also gets the ``options``, which are those of :meth:`ringway.Client.declare`.
     ``on_commit`` is the default of :meth:`Task.options`. Without it, a put within a transaction of
     Django waits for the commit.
     """
@@ -99,6 +130,7 @@ class Tasks:
         *,
         track: Seconds | str | None = "1d",
         on_commit: OnCommit = None,
+        options: OptionValues | None = None,
         **connection: Any,
     ) -> None:
         self.name = arguments.name(queue, "queue")
@@ -106,6 +138,12 @@ class Tasks:
         self.hooks: list[hooks.Opener] = []
         self.on_commit = on_commit
         self.track_ms = arguments.milliseconds(track, "track", arguments.U64)
+        self.options: dict[str, Any] = {}
+        """Those of the queue, as the fields of a request."""
+        if options:
+            from ringway.core.options import patch_of
+
+            self.options = patch_of(options)
         self._connection = {"address": address, **connection}
         self._outlets: dict[int, ServerOutlet] = {}
         """By the id of their process. A forked child neither uses nor closes its parent's."""
@@ -119,6 +157,12 @@ class Tasks:
         self, function: Callable[P, Coroutine[Any, Any, T]], /
     ) -> Task[P, Coroutine[Any, Any, T], T]: ...
     @overload
+    def task(
+        self, function: Callable[P, AsyncIterator[T]], /
+    ) -> Task[P, AsyncIterator[T], list[T]]: ...
+    @overload
+    def task(self, function: Callable[P, Iterator[T]], /) -> Task[P, Iterator[T], list[T]]: ...
+    @overload
     def task(self, function: Callable[P, T], /) -> Task[P, T, T]: ...
     @overload
     def task(
@@ -129,6 +173,9 @@ class Tasks:
         retries: int | None = None,
         timeout: Seconds | str | None = None,
         on_failure: Task[..., Any, Any] | str | None = None,
+        backoff: Seconds | str | None = None,
+        backoff_max: Seconds | str = "1h",
+        headers: Mapping[str, Text] | None = None,
     ) -> Decorator: ...
     def task(
         self,
@@ -139,18 +186,22 @@ class Tasks:
         retries: int | None = None,
         timeout: Seconds | str | None = None,
         on_failure: Task[..., Any, Any] | str | None = None,
+        backoff: Seconds | str | None = None,
+        backoff_max: Seconds | str = "1h",
+        headers: Mapping[str, Text] | None = None,
     ) -> Any:
         """Makes a function a task, which has the function's name unless it gets another.
 
         It runs again up to ``retries`` times, whatever has ended an attempt. This replaces the
         limit of its pool, but a ``deliveries_max`` that was set for its queue is a ceiling.
         ``timeout`` is the time limit of one attempt. ``on_failure`` is a task of this queue, or its
-        name, for a :class:`ringway.FailedJob`.
+        name, for a :class:`ringway.FailedJob`. ``backoff`` is the pause after the first exception,
+        in place of the queue's. It doubles up to ``backoff_max``. Its jobs get the ``headers``.
         """
+        more: dict[str, Any] = dict(timeout=timeout, on_failure=on_failure, headers=headers)
+        more |= dict(backoff=backoff, backoff_max=backoff_max)
         if function is None:
-            return partial(
-                self.task, name=name, retries=retries, timeout=timeout, on_failure=on_failure
-            )
+            return partial(self.task, name=name, retries=retries, **more)
         name = arguments.name(name or getattr(function, "__name__", ""))
         if not callable(function) or not name:
             raise InvalidArgument(f'{function!r} is no named function: write task(name="...")')
@@ -158,7 +209,7 @@ class Tasks:
             raise InvalidArgument(f'{self.name} has a task {name} already: write task(name="...")')
         if retries is not None:
             retries = arguments.whole(retries, "retries", arguments.U32 - 1)
-        self.tasks[name] = Task(self, function, name, retries, timeout, on_failure)
+        self.tasks[name] = Task(self, function, name, retries, **more)
         return self.tasks[name]
 
     def around(self, hook: H, /) -> H:
@@ -179,6 +230,12 @@ class Tasks:
     def job(self, id: Label) -> JobHandle[Any]:
         """The job with this id, of any task."""
         return self.outlet().job(id)
+
+    def ajob(self, id: Label) -> aio.JobHandle[Any]:
+        """Like :meth:`job`, with methods that are coroutines."""
+        from ringway.awaiting import AwaitedJob
+
+        return AwaitedJob(self, self.job(id))
 
     def put_many(self, jobs: Iterable[PreparedJob[T]]) -> list[JobHandle[T]]:
         """Puts the jobs of :meth:`Task.prepare` in their order, in few requests, and each once.
@@ -223,6 +280,7 @@ class Tasks:
         drain: Seconds | str = 30,
         stop: Stop | None = None,
         idle: Seconds | str | None = None,
+        move_sessions: bool = False,
     ) -> None:
         """Runs the tasks in this process: async ones in an event loop, and plain ones in threads.
 
@@ -231,7 +289,7 @@ class Tasks:
         from ringway.pool import loops
 
         limits: dict[str, Any] = dict(attempts=attempts, timeout=timeout, drain=drain, stop=stop)
-        loops.run(self.awork(concurrency, idle=idle, **limits))
+        loops.run(self.awork(concurrency, idle=idle, move_sessions=move_sessions, **limits))
 
     async def awork(
         self,
@@ -242,10 +300,11 @@ class Tasks:
         drain: Seconds | str = 30,
         stop: Stop | None = None,
         idle: Seconds | str | None = None,
+        move_sessions: bool = False,
     ) -> None:
         """Like :meth:`work`, in the running event loop."""
         limits: dict[str, Any] = dict(attempts=attempts, timeout=timeout, drain=drain, stop=stop)
-        await self.work_with(self, concurrency, idle=idle, **limits)
+        await self.work_with(self, concurrency, idle=idle, move_sessions=move_sessions, **limits)
 
     async def work_with(
         self, handle: Callable[[Job], Any], concurrency: int, **limits: Any
@@ -301,7 +360,7 @@ class Tasks:
     def __call__(self, job: Job) -> str | Awaitable[str]:
         """Runs the task that a job names. This is the function of the pool."""
         try:
-            name, args, kwargs = read_call(job.payload, job)
+            name, args, kwargs = read_call(job.payload)
         except Reject:
             # A task in another language may have a payload of its own.
             name = job.headers.get(TASK, b"").decode(errors="replace")
@@ -341,6 +400,9 @@ class Task(Generic[P, R, T]):
         retries: int | None,
         timeout: Seconds | str | None = None,
         on_failure: Task[..., Any, Any] | str | None = None,
+        backoff: Seconds | str | None = None,
+        backoff_max: Seconds | str = "1h",
+        headers: Mapping[str, Text] | None = None,
     ) -> None:
         update_wrapper(self, function, updated=())
         self.app = app
@@ -353,11 +415,16 @@ class Task(Generic[P, R, T]):
         """The numbers and names of arguments that have fitted the signature."""
         self._annotations = Annotations(function, name)
         attempts = 0 if retries is None else retries + 1
-        is_async = inspect.iscoroutinefunction(function)
+        is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
+        inner = inspect.unwrap(function)
+        self.is_generator = inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner)
+        self._backoff = None if backoff is None else arguments.seconds(backoff, "backoff")
+        self._backoff_max = arguments.seconds(backoff_max, "backoff_max")
         self.terms = Terms(is_async, attempts, arguments.seconds(timeout, "timeout"))
         self._headers = {TASK: name} | ({ATTEMPTS: str(attempts)} if attempts else {})
         self._headers |= self._limits(timeout, on_failure)
-        self._plain = {"tenant": None, "headers": self._headers}
+        self._own_headers = _checked(headers)
+        self._plain = {"tenant": None, "headers": self._own_headers | self._headers}
         """The attributes of a job without options."""
 
     def __repr__(self) -> str:
@@ -378,6 +445,26 @@ class Task(Generic[P, R, T]):
         """Like :meth:`put`, without blocking the event loop. The job's methods are coroutines."""
         return await self.prepare(*args, **kwargs).aput()
 
+    def call(self, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Lets a worker call the function, and returns its result: see :meth:`Prepared.call`."""
+        return self.options().call(*args, **kwargs)
+
+    async def acall(self, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Like :meth:`call`, without blocking the event loop."""
+        return await self.options().acall(*args, **kwargs)
+
+    def stream(
+        self: Task[P, Any, list[Item]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Iterator[Item]:
+        """Lets a worker run the generator, and yields its items: see :meth:`Prepared.stream`."""
+        return self.options().stream(*args, **kwargs)
+
+    def astream(
+        self: Task[P, Any, list[Item]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> AsyncIterator[Item]:
+        """Like :meth:`stream`, without blocking the event loop."""
+        return self.options().astream(*args, **kwargs)
+
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> PreparedJob[T]:
         """A job with these arguments, for :meth:`Tasks.put_many`."""
         payload = self.payload(*args, **kwargs)
@@ -397,31 +484,44 @@ class Task(Generic[P, R, T]):
         timeout: Seconds | str | None = None,
         on_failure: Task[..., Any, Any] | str | None = None,
         keep_earlier: bool = False,
+        session: Text | None = None,
+        headers: Mapping[str, Text] | None = None,
+        deadline: Seconds | str | None = None,
     ) -> Prepared[P, T]:
         """The task with attributes for its job; see :class:`ringway.NewMessage`.
 
         With ``on_commit``, the job is stored after the commit of the current transaction, and not
         after a rollback. It is True for Django's default database, the alias of another one, or a
         function that gets a callback and calls it after the commit. False stores it at once.
-        ``timeout`` and ``on_failure`` replace those of :meth:`Tasks.task`.
+        ``timeout`` and ``on_failure`` replace those of :meth:`Tasks.task`, and ``headers`` add to
+        its headers. Jobs of one ``session`` go to the same worker, one after the other.
+        ``deadline`` is how long a call or a stream may take in all.
         """
         tenant = None if tenant is None else arguments.label(tenant, "tenant")
         attributes: dict[str, Any] = dict(delay=delay, at=at, ttl=ttl, priority=priority, key=key)
         attributes |= {
             "tenant": tenant,
-            "headers": self._headers | self._limits(timeout, on_failure),
+            "headers": {
+                **self._own_headers,
+                **_checked(headers),
+                **self._headers,
+                **self._limits(timeout, on_failure),
+                **({} if session is None else {SESSION: session}),
+            },
             "keep_earlier": arguments.switch(keep_earlier, "keep_earlier"),
         }
         on_commit = self.app.on_commit if on_commit is None else on_commit
-        return Prepared(self, None if id is None else arguments.new_id(id), attributes, on_commit)
+        id = None if id is None else arguments.new_id(id)
+        seconds = None if deadline is None else arguments.forever(deadline, "deadline")
+        return Prepared(self, id, attributes, on_commit, seconds)
 
     def payload(self, /, *args: P.args, **kwargs: P.kwargs) -> str:
         """The payload of a job with these arguments, for example for a schedule."""
         self._check(args, kwargs, InvalidArgument)
         payload = write_call(self.name, args, kwargs)
-        if TIMEOUT in self._headers or ON_FAILURE in self._headers:
+        if TIMEOUT in self._headers or ON_FAILURE in self._headers or self._own_headers:
             payload = LimitedCall(payload)
-            payload.headers = self._headers
+            payload.headers = self._own_headers | self._headers
         return payload
 
     def job(self, id: Label) -> JobHandle[T]:
@@ -429,6 +529,12 @@ class Task(Generic[P, R, T]):
         job = self.app.job(id)
         job.task = self.name
         return job
+
+    def ajob(self, id: Label) -> aio.JobHandle[T]:
+        """Like :meth:`job`, with methods that are coroutines."""
+        from ringway.awaiting import AwaitedJob
+
+        return AwaitedJob(self.app, self.job(id))
 
     def run(self, job: Job, args: Any, kwargs: Any) -> str | Awaitable[str]:
         """Calls the function for a job, and returns its result as JSON."""
@@ -441,9 +547,13 @@ class Task(Generic[P, R, T]):
             self._check(args := [""], kwargs, CannotRun)
         self._annotations.apply(job, args, kwargs)
         job.deliveries_max = 0 if self.retries is None or job.has_own_limit else self.retries + 1
+        if self._backoff is not None:
+            # Jobs that have failed together do not return together.
+            doubled = self._backoff * 2.0 ** min(job.deliveries - 1, 64) * (1 + random() / 4)
+            job.retry_delay = min(doubled, max(self._backoff, self._backoff_max))
         work: Callable[[], Any] = partial(self._function, *args, **kwargs)
         with running(job):
-            if self.app.hooks and inspect.iscoroutinefunction(self._function):
+            if self.app.hooks and self.terms.is_async:
                 return self._finish(job, work, self.app.hooks)
             # A result that cannot be written fails within the hooks, so that they roll back.
             write = partial(self._call, job, work)
@@ -452,22 +562,27 @@ class Task(Generic[P, R, T]):
 
     def _call(self, job: Job, work: Callable[[], Any]) -> str | Awaitable[str]:
         result = work()
-        if inspect.isawaitable(result):
+        if inspect.isawaitable(result) or inspect.isasyncgen(result):
             return self._finish(job, lambda: result, ())
+        if inspect.isgenerator(result):
+            result = streams.send(result, job, self.name)
         return self._write(job, result)
 
     async def _finish(
-        self, job: Job, work: Callable[[], Awaitable[object]], around: Sequence[hooks.Opener]
+        self, job: Job, work: Callable[[], Any], around: Sequence[hooks.Opener]
     ) -> str:
         async def write() -> str:
-            return self._write(job, await work())
+            if inspect.isasyncgen(result := work()):
+                result = streams.send_async(result, job, self.name)
+            return self._write(job, await result)
 
         with running(job):
             written: str | None = await hooks.call_async(around, job, write)
         return self._write(job, None) if written is None else written
 
     def _write(self, job: Job, result: object) -> str:
-        return write_result(result, self.name, with_types=not job.has_caller)
+        with_types = not job.has_caller or job.has_header(streams.TYPED)
+        return write_result(result, self.name, with_types)
 
     def _check(self, args: Any, kwargs: Any, refusal: type[Exception]) -> None:
         if (shape := (len(args), *kwargs)) in self._fitting:
@@ -498,90 +613,9 @@ class Task(Generic[P, R, T]):
         return headers
 
 
-class Prepared(Generic[P, T]):
-    """Made by :meth:`Task.options`."""
-
-    def __init__(
-        self, task: Task[P, Any, T], id: str | None, attributes: dict[str, Any], on_commit: OnCommit
-    ) -> None:
-        self._task = task
-        self._id = id
-        self._attributes = attributes
-        self._on_commit = on_commit
-
-    def put(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[T]:
-        """Puts a job. If it repeats an unfinished one, this stores nothing and returns that job.
-
-        It waits for a server that restarts or fails over, and stores the job once. An error has the
-        id of the job as its ``job_id``. :class:`ringway.Conflict` if the job with the id has
-        another task, tenant or arguments, is being cancelled, or makes this put itself.
-        """
-        return self.prepare(*args, **kwargs).put()
-
-    async def aput(self, /, *args: P.args, **kwargs: P.kwargs) -> aio.JobHandle[T]:
-        """Like :meth:`put`, without blocking the event loop. The job's methods are coroutines."""
-        return await self.prepare(*args, **kwargs).aput()
-
-    def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> PreparedJob[T]:
-        """A job with these options and arguments, for :meth:`Tasks.put_many`."""
-        payload = self._task.payload(*args, **kwargs)
-        return PreparedJob(self._task, payload, self._id, self._attributes, self._on_commit)
-
-
-class PreparedJob(Generic[T]):
-    """Made by :meth:`Task.prepare`. It has its ``id`` already, so put it only once."""
-
-    __slots__ = ("id", "new", "on_commit", "task")
-
-    def __init__(
-        self,
-        task: Task[..., Any, T],
-        payload: str,
-        id: str | None,
-        attributes: dict[str, Any],
-        on_commit: OnCommit,
-    ) -> None:
-        # The server knows only the connection that holds a job, which is that of the pool.
-        own = _current.get(None) if id and not attributes.get("keep_earlier") else None
-        if own and own.id == id and own.headers.get(TASK) == task.name.encode():
-            raise Conflict(
-                "the running job has this id, so the put would be lost when the job ends: choose"
-                " another id, or raise ringway.Postpone"
-            )
-        self.task, self.on_commit = task, on_commit
-        self.id = id or os.urandom(12).hex()
-        self.new = _new_job()(payload, self.id, attributes, not id)
-
-    def __repr__(self) -> str:
-        return f"<Prepared job {self.id!r} of {self.task.app.name}>"
-
-    def put(self) -> JobHandle[T]:
-        """See :meth:`Prepared.put`."""
-        app = self.task.app
-        job = self.handle(app.outlet())
-
-        def store() -> None:
-            job.duplicate = app.outlet().put(self.new)
-
-        put_after_commit(self.on_commit, app, [self.new], store)
-        return job
-
-    async def aput(self) -> aio.JobHandle[T]:
-        """See :meth:`Prepared.aput`."""
-        from ringway.awaiting import AwaitedJob, aside
-
-        return AwaitedJob(self.task.app, await aside(self.put))
-
-    def handle(self, outlet: Outlet) -> JobHandle[T]:
-        """The handle of the job, which may not be stored yet."""
-        job = outlet.job(self.id)
-        job.task, job.tenant = self.task.name, self.new.attributes["tenant"]
-        return job
-
-
-@cache
-def _new_job() -> type[NewJob]:
-    """An import statement for each job would take a tenth of the time of ``put_many``."""
-    from ringway.putting import NewJob
-
-    return NewJob
+def _checked(headers: Mapping[str, Text] | None) -> dict[str, Text]:
+    """The headers of the program. Those of Ringway have options of their own."""
+    pairs = arguments.pairs(headers or {}, "headers")
+    if reserved := [name for name, _ in pairs if name.startswith("ringway-")]:
+        raise InvalidArgument(f"the header {reserved[0]!r} belongs to Ringway: use its option")
+    return dict(headers or {})

@@ -5,7 +5,8 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringway_protocol::record::{PARTS, REPLY_TO, SESSION};
+use ringway_protocol::options::CONTINUING_LEASE_MS;
+use ringway_protocol::record::{CORRELATION, PARTS, REPLY_TO, RUN, SESSION};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{Message, QueueId, Range, Taken};
@@ -18,6 +19,8 @@ pub struct Claim {
     pub identity: Identity,
     pub lease: Lease,
     pub deliveries: u32,
+    /// The number of this attempt. It differs from `deliveries` for a step with `retries`.
+    pub attempt: u32,
     /// The limit of attempts that the message has, and otherwise that of its task or pool, or 0.
     pub own_attempts_max: Option<u32>,
     pub attempts_max: u32,
@@ -27,6 +30,8 @@ pub struct Claim {
     pub is_reported: bool,
     pub key: Option<Box<[u8]>>,
     pub session: Option<Box<[u8]>>,
+    /// Whether the previous job of its session was done where this one runs.
+    pub continues_session: bool,
     /// Whether a caller or a workflow waits for the result.
     pub has_caller: bool,
     /// Whether the caller accepts messages before the result.
@@ -116,22 +121,35 @@ impl Claim {
             sequence: message.sequence,
             checksum: texts.fold(xxh3_64(payload), |sum, text| xxh3_64_with_seed(text, sum)),
         };
+        let session = message.header(SESSION).filter(|session| !session.is_empty());
         Self {
             number,
             identity,
+            continues_session: session.is_some() && lease.taken.lease_ms == CONTINUING_LEASE_MS,
             lease,
             deliveries: message.deliveries,
+            attempt: attempt_of_step(message).unwrap_or(message.deliveries),
             own_attempts_max: message.record.attempts_max(),
             attempts_max: 0,
             own_timeout: message.record.timeout_ms().map(|ms| Duration::from_millis(ms.into())),
             is_reported: false,
             key: key.map(Box::from),
-            session: message.header(SESSION).filter(|session| !session.is_empty()).map(Box::from),
+            session: session.map(Box::from),
             has_caller: message.header(REPLY_TO).is_some(),
             accepts_progress: message.header(PARTS).is_some(),
             has_id: message.id().is_some(),
             is_cancelled: false,
             arrived,
+        }
+    }
+
+    /// The text with which a log names the job and its attempt.
+    pub(super) fn label(&self) -> String {
+        let (sequence, attempt) = (self.identity.sequence, self.attempt);
+        let record = self.lease.taken.record_at(self.lease.offset);
+        match record.id().map(String::from_utf8_lossy) {
+            Some(id) => format!("job {sequence} ({id:?}) in attempt {attempt}"),
+            None => format!("job {sequence} in attempt {attempt}"),
         }
     }
 
@@ -148,4 +166,10 @@ impl Claim {
     pub fn is_among(&self, (queue, sequences): &(QueueId, HashSet<u64>)) -> bool {
         self.lease.taken.queue == *queue && sequences.contains(&self.identity.sequence)
     }
+}
+
+/// Returns the attempt of a step with `retries`, whose workflow sends a message for each one.
+fn attempt_of_step(message: &Message<'_>) -> Option<u32> {
+    message.header(RUN).and(message.record.attempts_max())?;
+    str::from_utf8(message.header(CORRELATION)?).ok()?.rsplit('/').nth(1)?.parse().ok()
 }

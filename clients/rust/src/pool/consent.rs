@@ -24,6 +24,8 @@ pub struct Consent<J> {
     client: Client,
     news: Outlet<J>,
     workers: u32,
+    /// Whether the sessions of the pool may move to another pool while it is busy.
+    moves_sessions: bool,
     /// The queue's limit of attempts, once it is known; 0 for none.
     pub queue_limit: Option<u32>,
     /// Whether the server has job control. An older one would end the connection.
@@ -50,10 +52,21 @@ pub enum Verdict {
 }
 
 impl<J: 'static> Consent<J> {
-    pub fn new(client: Client, news: Outlet<J>, workers: usize) -> Self {
+    pub fn new(client: Client, news: Outlet<J>, workers: usize, moves_sessions: bool) -> Self {
         let (queue_limit, has_control, refused, known) = Default::default();
         let (workers, (handlers, named)) = (workers as u32, Default::default());
-        Self { client, news, workers, queue_limit, has_control, refused, known, handlers, named }
+        Self {
+            client,
+            news,
+            workers,
+            moves_sessions,
+            queue_limit,
+            has_control,
+            refused,
+            known,
+            handlers,
+            named,
+        }
     }
 
     /// Sets the failure handlers of the pool's tasks, which the server gets before the next job.
@@ -170,6 +183,7 @@ impl<J: 'static> Consent<J> {
             index: job.lease.index,
             workers: self.workers,
             attempts_max: job.attempts_max,
+            moves_sessions: self.moves_sessions,
             ..JobBegin::default()
         }
     }

@@ -50,8 +50,6 @@ pub enum News<J> {
     Found(QueueId),
     /// The pool cannot work with its settings.
     Refused(Error),
-    /// No other pool takes a job that this one would rather not run. It is delivered again.
-    Unwanted(Identity),
     /// The queue has this limit of deliveries.
     Described(u32),
     /// Whether the queue has limits; `None` if the question has failed.

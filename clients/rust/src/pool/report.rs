@@ -21,6 +21,9 @@ pub struct PoolReport {
     pub pid: u32,
     /// Jobs that wait in the pool for a worker.
     pub waiting: usize,
+    /// Why the code that was deployed last does not run, while older code does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_reload: Option<String>,
     /// The number of the first worker. A large pool reports its workers in several parts.
     #[serde(default, skip_serializing_if = "is_zero")]
     first: usize,
@@ -45,6 +48,9 @@ pub struct WorkerReport {
     /// The sequence of its current message, and how long it has been working on it.
     pub job: Option<String>,
     pub busy_ms: Option<u64>,
+    /// The directory of the code that its process runs, without links.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<String>,
 }
 
 fn is_zero(number: &usize) -> bool {
@@ -55,7 +61,8 @@ impl PoolReport {
     /// The report of a pool in this process.
     pub fn new(queue: &str, waiting: usize, workers: Vec<WorkerReport>) -> Self {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        Self { queue: queue.to_owned(), host, pid: std::process::id(), waiting, first: 0, workers }
+        let (queue, pid) = (queue.to_owned(), std::process::id());
+        Self { queue, host, pid, waiting, failed_reload: None, first: 0, workers }
     }
 
     /// The report as texts that each fit into a message.
@@ -147,10 +154,13 @@ mod tests {
             recovery_ms: 0.5,
             job: Some(u64::MAX.to_string()),
             busy_ms: Some(u64::MAX),
+            release: Some("r".repeat(200)),
         };
         let (queue, host, workers) = ("q".repeat(255), "h".repeat(64), (0..1_024).map(worker));
         let workers = workers.collect();
-        let report = PoolReport { queue, host, pid: 7, waiting: 0, first: 0, workers };
+        let failed_reload = Some("e".repeat(200));
+        let report =
+            PoolReport { queue, host, pid: 7, waiting: 0, failed_reload, first: 0, workers };
         let parts = report.clone().parts();
         assert!(parts.iter().all(|part| part.len() < 59_500));
         let twice = parts.iter().chain(&parts);

@@ -33,6 +33,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// Bytes that are sent of a result without a caller. The server keeps only the length of such a
 /// long one, and would refuse one that exceeds a frame.
 const TRACKED_BYTES_MAX: usize = 1_000_000;
+/// Bytes of an error in the log.
+const LOGGED_BYTES_MAX: usize = 1_000;
 /// Most ranges of one acknowledgement.
 const RANGES_MAX: usize = ringway_protocol::limits::RANGES_MAX as usize;
 /// Deliveries among which an acknowledgement looks for others of its own.
@@ -52,13 +54,16 @@ pub struct JobError {
     pub is_postponed: bool,
     /// Whether this pool cannot run the job. It fails only if no other pool can.
     pub is_refused: bool,
-    /// Whether it does not fail then, but returns to this pool as [`News::Unwanted`].
-    pub runs_if_unwanted: bool,
 }
 
 impl JobError {
     pub fn new(error: impl Into<String>) -> Self {
         Self { error: error.into(), ..Self::default() }
+    }
+
+    fn log(&self, job: &str) {
+        let begin = &self.error[..self.error.floor_char_boundary(LOGGED_BYTES_MAX)];
+        log::warn!("{job} has failed: {begin:?}");
     }
 }
 
@@ -71,6 +76,8 @@ struct Held {
     lease: Lease,
     /// `None` if an acknowledgement suffices.
     outcome: Option<Arc<Result<Vec<u8>, JobError>>>,
+    /// How the log names a refused job, which fails only if no other pool takes it.
+    refused: Option<String>,
     stage: Stage,
     since: Instant,
     attempts: u32,
@@ -184,9 +191,15 @@ impl<J: 'static> Settler<J> {
             }
             _ => true,
         };
+        let mut refused = None;
+        match &outcome {
+            Err(error) if error.is_refused => refused = Some(job.label()),
+            Err(error) if !error.is_postponed && !job.is_cancelled => error.log(&job.label()),
+            _ => {}
+        }
         let outcome = has_news.then(|| Arc::new(outcome));
         let (lease, since) = (Lease { is_followed: None, ..job.lease }, Instant::now());
-        let held = Held { lease, outcome, stage: Stage::Sent, since, attempts: 0 };
+        let held = Held { lease, outcome, refused, stage: Stage::Sent, since, attempts: 0 };
         self.held.insert(job.identity, held);
         match self.is_limited {
             true => self.unsent.push((job.identity, progress)),
@@ -368,7 +381,8 @@ impl<J: 'static> Settler<J> {
         let Some(outcome) = held.outcome.clone() else {
             return self.acknowledge(identity, taken, range);
         };
-        let (client, news) = (self.client.clone(), self.news.clone());
+        let (client, news, refused) =
+            (self.client.clone(), self.news.clone(), held.refused.clone());
         let progress = progress.map(|progress| progress.end(self.skips_progress.subscribe()));
         tokio::spawn(async move {
             if let Some(progress) = progress {
@@ -382,7 +396,7 @@ impl<J: 'static> Settler<J> {
                     return news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
                 }
             }
-            if let Err(JobError { is_refused: true, .. }) = &*outcome {
+            if let (Err(error), Some(job)) = (&*outcome, refused) {
                 // A server that cannot pass the job on lets it fail.
                 let reply = client.hub.refuse_job(&taken, range.first).await;
                 if let Some(reply) =
@@ -390,13 +404,10 @@ impl<J: 'static> Settler<J> {
                 {
                     return news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
                 }
+                error.log(&job);
             }
             let outcome = match &*outcome {
                 Ok(result) => Outcome::Done(result),
-                Err(JobError { runs_if_unwanted: true, .. }) => {
-                    news.send(News::Unwanted(identity));
-                    Outcome::NotBegun
-                }
                 Err(JobError { error, traceback, retry, deliveries_max, .. }) => {
                     let (retry, deliveries_max) = (*retry, *deliveries_max);
                     Outcome::Failed(Failed { error, traceback, retry, deliveries_max })

@@ -2,14 +2,16 @@
 //!
 //! The request is an ordinary message with headers: the name of the reply queue, a text that the
 //! answer repeats, and that it may come in parts. Request and answer expire when the caller's
-//! deadline has passed.
+//! deadline has passed. A caller that stops waiting earlier withdraws its request.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use ringway_jobs::words::{Ask, Withdraw};
 use ringway_protocol::limits::DOWNLOAD_BYTES_MAX;
 use ringway_protocol::name::REPLIES_PREFIX;
-use ringway_protocol::record::{CORRELATION, PART, PARTS, REPLY_TO};
+use ringway_protocol::options::CALL_TTL_MS;
+use ringway_protocol::record::{ATTEMPT, CORRELATION, PART, PARTS, REPLY_TO};
 use ringway_protocol::request::Download;
 use ringway_protocol::{BlobId, Code, QueueId, QueueOptions, Reply, Request};
 
@@ -84,6 +86,39 @@ impl Answer {
     pub fn payload(&self) -> &[u8] {
         self.joined.as_deref().unwrap_or(self.message().record.payload)
     }
+
+    /// The attempt of the job that has given the answer, from 1.
+    pub fn attempt(&self) -> u32 {
+        attempt_of(&self.message())
+    }
+}
+
+/// What a worker has sent before its answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Progress<'a> {
+    /// The bytes that the worker has sent.
+    pub payload: &'a [u8],
+    /// The attempt of the job, from 1. A further attempt sends its progress from the beginning.
+    pub attempt: u32,
+}
+
+/// Gets the progress of a request.
+type Listener<'a> = Option<&'a mut (dyn FnMut(Progress<'_>) + Send)>;
+
+/// A request that is withdrawn if this is dropped while it has `call`.
+struct Pending<'a, L: Link> {
+    hub: &'a Hub<L>,
+    queue: QueueId,
+    call: Option<Withdraw>,
+}
+
+impl<L: Link> Drop for Pending<'_, L> {
+    fn drop(&mut self) {
+        if let Some(call) = self.call.take() {
+            self.hub.tell_control(self.queue, &Ask::Withdraw(call));
+        }
+    }
 }
 
 client_methods! {
@@ -92,7 +127,8 @@ client_methods! {
     ///
     /// [`Error::JobFailed`] if the request has become a dead letter.
     /// [`Error::NoAnswer`] if no answer arrived before the deadline. The request has then expired,
-    /// unless a worker is processing it. A late answer is dropped.
+    /// unless a worker is processing it. A late answer is dropped. If the future of the async
+    /// client is dropped, a request that has not begun never does.
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -120,37 +156,20 @@ client_methods! {
         message: NewMessage<'_>,
         deadline: Duration,
     ) -> Result<Answer, Error> {
-        let (timeout, deadline) = (deadline, Deadline::after(deadline));
-        let mut own = self.reply_queue(deadline).await?;
-        own.asked += 1;
-        let correlation = format!("{:x}", own.asked);
-        let message = message
-            .time_to_live(timeout.max(Duration::from_millis(1)))
-            .header(REPLY_TO, own.name.as_str())
-            .header(CORRELATION, correlation.as_str())
-            .header(PARTS, "1");
-        let mut batch = Batch::default();
-        batch.add(&message)?;
-        self.put_within(queue, None, &batch, deadline).await?;
-        let answer = match self.answer_to(&mut own, &correlation, deadline).await {
-            // The take may still be waiting at the server and would receive the next answer, so
-            // this queue cannot be reused.
-            Err(Error::Timeout { .. }) => None,
-            answer => {
-                let answer = answer?;
-                let mut reply_queues = self.reply_queues();
-                if reply_queues.spare.len() < SPARE_MAX {
-                    reply_queues.spare.push(own);
-                }
-                answer
-            }
-        };
-        let answer = answer.ok_or(Error::NoAnswer { after: timeout })?;
-        if answer.message().header(PART) == Some(b"failed") {
-            let error = String::from_utf8_lossy(answer.payload()).into_owned();
-            return Err(Error::JobFailed { error });
-        }
-        Ok(answer)
+        self.ask_worker(queue, message, deadline, None).await
+    }
+
+    /// Like [`Client::request_message`], and passes the job's progress to a function. `patience`
+    /// begins again after each message, so a job that makes progress can take any time.
+    fn request_with_progress(
+        &self,
+        queue: QueueId,
+        message: NewMessage<'_>,
+        patience: Duration,
+        progress: impl FnMut(Progress<'_>) + Send,
+    ) -> Result<Answer, Error> {
+        let mut progress = progress;
+        self.ask_worker(queue, message, patience, Some(&mut progress)).await
     }
 
     /// Answers a request: puts `payload` into the reply queue that its header names, with its
@@ -202,6 +221,74 @@ client_methods! {
 }
 
 impl<L: Link> Hub<L> {
+    async fn ask_worker(
+        &self,
+        queue: QueueId,
+        message: NewMessage<'_>,
+        timeout: Duration,
+        listener: Listener<'_>,
+    ) -> Result<Answer, Error> {
+        let deadline = Deadline::after(timeout);
+        let mut own = self.reply_queue(deadline).await?;
+        own.asked += 1;
+        let (reply_to, correlation) = (own.name.clone(), format!("{:x}", own.asked));
+        let ttl = timeout.clamp(Duration::from_millis(1), Duration::from_millis(CALL_TTL_MS));
+        let message = message
+            .time_to_live(ttl)
+            .header(REPLY_TO, reply_to.clone())
+            .header(CORRELATION, correlation.clone())
+            .header(PARTS, "1");
+        let new_id = (message.own_id().is_none() && !self.spreading.is_spread(queue))
+            .then(|| format!("call-{:016x}{:016x}", random::number(), random::number()));
+        let id = new_id.clone().or_else(|| message.own_id().map(str::to_owned));
+        let call = Withdraw { reply_to, correlation: correlation.clone(), id };
+        let mut pending = Pending { hub: self, queue, call: Some(call) };
+        let put = self.put_request(queue, message, new_id, deadline).await;
+        pending.call.take_if(|_| put.as_ref().is_err_and(|error| !error.fate_unknown()));
+        put?;
+        let answer = match self.answer_to(&mut own, &correlation, deadline, listener).await {
+            // The take may still be waiting at the server and would receive the next answer, so
+            // this queue cannot be reused.
+            Err(Error::Timeout { .. }) => None,
+            answer => {
+                let answer = answer?;
+                let mut reply_queues = self.reply_queues();
+                if reply_queues.spare.len() < SPARE_MAX {
+                    reply_queues.spare.push(own);
+                }
+                answer
+            }
+        };
+        // The request is answered, or has expired.
+        pending.call = None;
+        let answer = answer.ok_or(Error::NoAnswer { after: timeout })?;
+        if answer.message().header(PART) == Some(b"failed") {
+            let error = String::from_utf8_lossy(answer.payload()).into_owned();
+            return Err(Error::JobFailed { error });
+        }
+        Ok(answer)
+    }
+
+    /// Puts a request. It gets the new id unless its queue is spread, and so has no ids.
+    async fn put_request(
+        &self,
+        queue: QueueId,
+        message: NewMessage<'_>,
+        new_id: Option<String>,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let mut batch = Batch::default();
+        if let Some(id) = new_id {
+            batch.add(&message.clone().id(id))?;
+            match self.put_within(queue, None, &batch, deadline).await {
+                Err(error) if error.code() == Some(Code::Unsupported) => batch.clear(),
+                placed => return placed.map(drop),
+            }
+        }
+        batch.add(&message)?;
+        self.put_within(queue, None, &batch, deadline).await.map(drop)
+    }
+
     /// The id of another client's reply queue.
     async fn queue_of_requester(&self, name: &str) -> Result<QueueId, Error> {
         let known = self.reply_queues().of_others.get(name).copied();
@@ -283,13 +370,13 @@ impl<L: Link> Hub<L> {
         &self,
         own: &mut ReplyQueue,
         correlation: &str,
-        deadline: Deadline,
+        mut deadline: Deadline,
+        mut listener: Listener<'_>,
     ) -> Result<Option<Answer>, Error> {
-        let late = Deadline::at(deadline.at + ON_ITS_WAY);
         let (mut taken, mut begun) = (Taken::default(), Vec::new());
         let mut lost_connection = None;
         loop {
-            let left = deadline.left();
+            let (left, late) = (deadline.left(), Deadline::at(deadline.at + ON_ITS_WAY));
             let wait = left.min(WAIT_MAX);
             let options = TakeOptions { wait, acknowledged: true, ..TakeOptions::default() };
             let count = self.take_within(own.queue, &options, &mut taken, late).await;
@@ -327,7 +414,13 @@ impl<L: Link> Hub<L> {
                 |message: &Message<'_>| message.header(CORRELATION) == Some(correlation.as_bytes());
             let first = taken.message(0).filter(is_it);
             match first.map(|message| (message.header(PART), message.record.payload)) {
-                None | Some((Some(b"progress"), _)) => {}
+                None => {}
+                Some((Some(b"progress"), payload)) => {
+                    if let Some((listener, message)) = listener.as_mut().zip(first) {
+                        listener(Progress { payload, attempt: attempt_of(&message) });
+                        deadline = Deadline::after(deadline.timeout);
+                    }
+                }
                 Some((Some(b"more"), part)) => begun.extend_from_slice(part),
                 Some((_, last)) => {
                     let joined = match first.and_then(|message| message.record.blob()) {
@@ -342,6 +435,11 @@ impl<L: Link> Hub<L> {
             }
         }
     }
+}
+
+/// The attempt that has sent a part of an answer.
+fn attempt_of(part: &Message<'_>) -> u32 {
+    part.header(ATTEMPT).and_then(|it| str::from_utf8(it).ok()?.parse().ok()).unwrap_or(1)
 }
 
 /// A unique name for a reply queue.

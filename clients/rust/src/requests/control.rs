@@ -18,7 +18,7 @@ use super::waiting::Waiting;
 use crate::Client;
 use crate::error::{Error, invalid};
 use crate::link::hub::{Again, Hub, To};
-use crate::link::{Deadline, Link};
+use crate::link::{Begun, Deadline, Link};
 use crate::wire::mux::Call;
 use crate::wire::outbox::Outbox;
 use crate::{
@@ -315,6 +315,15 @@ impl<L: Link> Hub<L> {
         ask: &Ask,
     ) -> Result<T, Error> {
         understood(&self.exchange_control(deadline, queue, ask).await?)
+    }
+
+    /// Sends a request if its connection exists, and does not wait for the reply.
+    pub(super) fn tell_control(&self, queue: QueueId, ask: &Ask) {
+        let (queue, json) = (self.directory.current(queue), to_json(ask));
+        let request = Request::Control { queue, ask: &json };
+        let write = |outbox: &mut Outbox, number| outbox.request(&request, number);
+        let call = Call { kind: Kind::Control, queue: QueueId(0), write: &write };
+        drop(self.ready(To::queue(queue)).and_then(|link| Begun::now(link, &call)));
     }
 
     async fn exchange_control(

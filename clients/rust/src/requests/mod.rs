@@ -90,8 +90,8 @@ use crate::link::hub::{Again, Hub, To};
 use crate::link::{Deadline, Link};
 use crate::wire::mux::Call;
 
-pub use asking::Answer;
 pub(crate) use asking::ReplyQueues;
+pub use asking::{Answer, Progress};
 pub use bindings::Bound;
 pub(crate) use bodies::{CHUNK_BYTES, Source, Streamed};
 pub use browsing::{BrowseOptions, Browsed};

@@ -87,6 +87,11 @@ impl Spreading {
         change(queues.entry(queue).or_default())
     }
 
+    /// Whether the queue is known to have several parts.
+    pub(super) fn is_spread(&self, queue: QueueId) -> bool {
+        self.lock().get(&queue).is_some_and(|parts| parts.count > 1)
+    }
+
     /// The part for the next take.
     pub(super) fn taking(&self, queue: QueueId) -> usize {
         self.lock().get(&queue).map_or(0, |parts| parts.taking)

@@ -25,6 +25,7 @@ pub struct Running {
     pub(super) index: u32,
     pub(super) sequence: u64,
     pub(super) deliveries: u32,
+    pub(super) continues_session: bool,
     /// The stored bytes of a long payload.
     pub(super) blob: Vec<u8>,
     pub(super) run: Arc<Run>,
@@ -60,6 +61,12 @@ impl Running {
             Some(task) => str::from_utf8(task).ok(),
             None => words::task_in(self.payload()),
         }
+    }
+
+    /// Whether this pool has done the previous job of the job's session. Only then is the state
+    /// current that the program has kept of the session.
+    pub fn continues_session(&self) -> bool {
+        self.continues_session
     }
 
     /// Reads the payload of a job that the server has put for
@@ -141,6 +148,7 @@ results!(Vec<u8>, String, &[u8], &str);
 
 /// Why a handler has not done its job. Any error converts to it, so `?` works. Such a job runs
 /// again after a pause, and becomes a dead letter after its last attempt. So does one that panics.
+/// A call has only one attempt, unless a limit of attempts was set for it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Failure(pub(super) JobError);
 

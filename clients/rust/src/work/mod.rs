@@ -130,6 +130,7 @@ pub struct Work {
     group: Option<String>,
     attempts_max: u32,
     timeout: Option<Duration>,
+    moves_sessions: bool,
     drain_timeout: Duration,
     drain: Drain,
     until: Option<Boxed<()>>,
@@ -164,6 +165,7 @@ impl Work {
             group: None,
             attempts_max: 0,
             timeout: None,
+            moves_sessions: false,
             drain_timeout: Duration::from_secs(30),
             drain: Drain::default(),
             until: None,
@@ -185,6 +187,12 @@ impl Work {
     /// and frees its key. Up to 256 threads that still run do not count towards the concurrency.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
+    }
+
+    /// Lets a session move to another pool after its job has waited a second for this one. The
+    /// handler then has to ask [`Running::continues_session`] before it uses state that it has kept.
+    pub fn move_sessions(self) -> Self {
+        Self { moves_sessions: true, ..self }
     }
 
     /// How long running jobs may continue in a drain before they are

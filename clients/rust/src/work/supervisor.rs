@@ -40,8 +40,6 @@ const TIMEOUT_GRACE: Duration = Duration::from_secs(1);
 pub(super) const ABANDONED_MAX: usize = 256;
 /// How long the last requests may take at least, after the last handler has returned.
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
-/// The least time between two warnings about failed jobs.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
 
 /// What the loop reacts to.
 #[derive(Debug)]
@@ -121,7 +119,6 @@ pub(super) struct Supervisor {
     handlers_ended: Option<Instant>,
     /// Why the pool cannot continue.
     error: Option<Error>,
-    complained: Option<Instant>,
 }
 
 impl Supervisor {
@@ -188,7 +185,12 @@ impl Supervisor {
             returning: Vec::new(),
             demand: Demand::default(),
             held: 0,
-            consent: Consent::new(client.clone(), news.clone(), work.concurrency),
+            consent: Consent::new(
+                client.clone(),
+                news.clone(),
+                work.concurrency,
+                work.moves_sessions,
+            ),
             settler: Settler::new(client.clone(), news.clone(), work.group.as_deref()),
             queue: None,
             watch: Arc::default(),
@@ -197,7 +199,6 @@ impl Supervisor {
             drains_until: None,
             handlers_ended: None,
             error: None,
-            complained: None,
         };
         (pool, news)
     }
@@ -255,7 +256,7 @@ impl Supervisor {
                     .into_iter()
                     .for_each(|it| it.cancel(Instant::now()));
             }
-            News::Attached(_) | News::Unwanted(_) => {}
+            News::Attached(_) => {}
             News::Detached(source) => self.detach(source),
             News::Credit(source, credit) => _ = self.demand.granted.insert(source, credit),
             News::Jobs(jobs) => jobs.into_iter().for_each(|job| self.add(job)),
@@ -372,6 +373,7 @@ impl Supervisor {
             index: claim.lease.index,
             sequence: claim.identity.sequence,
             deliveries: claim.deliveries,
+            continues_session: claim.continues_session,
             blob,
             run: Arc::clone(&run),
         };
@@ -410,13 +412,7 @@ impl Supervisor {
             // The job is not to blame, so another pool continues at once.
             error.retry = Retry::After(Duration::ZERO);
         }
-        if !error.is_postponed && !error.is_refused {
-            worker.errors += 1;
-            if self.complained.is_none_or(|at| at.elapsed() >= COMPLAIN_EVERY) {
-                self.complained = Some(Instant::now());
-                log::warn!("job {} has failed: {:?}", claim.identity.sequence, error.error);
-            }
-        }
+        worker.errors += u64::from(!error.is_postponed && !error.is_refused);
         self.settler.fail(claim, error);
     }
 

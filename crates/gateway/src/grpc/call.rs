@@ -1,7 +1,8 @@
 //! `Call`: a job for a worker pool, and what its worker answers.
 //!
 //! Each call has a reply queue, which is deleted when the call ends. If the connection ends first,
-//! no request can delete it: then its messages expire, and it is deleted as an idle queue.
+//! no request can delete it: then its messages expire, and it is deleted as an idle queue. A
+//! call that ends without its answer is withdrawn, so that its job does not begin.
 
 use super::messages::Messages;
 use super::{wire, written};
@@ -10,9 +11,11 @@ use crate::response::{Body, Source};
 use bytes::Bytes;
 use http::Response;
 use prost::Message;
+use ringway_jobs::words::{Ask, Withdraw, to_json};
 use ringway_proto::{CallPart, CallRequest};
 use ringway_protocol::name::REPLIES_PREFIX;
-use ringway_protocol::record::{CORRELATION, PART, PARTS, REPLY_TO, SESSION};
+use ringway_protocol::options::CALL_TTL_MS;
+use ringway_protocol::record::{ATTEMPT, CORRELATION, PART, PARTS, REPLY_TO, SESSION};
 use ringway_protocol::request::Take;
 use ringway_protocol::{Attribute, Code, GroupId, Level, QueueId, QueueOptions, Request};
 use std::time::Duration;
@@ -38,7 +41,7 @@ pub async fn call(
     deadline: Option<Duration>,
 ) -> Result<Response<Body>, Status> {
     let CallRequest { queue, message, session } = messages.only().await?;
-    let (answer, name) = Answer::expect_anywhere(queues).await?;
+    let (mut answer, name) = Answer::expect_anywhere(queues).await?;
     let mut message = message.unwrap_or_default();
     let own = [(REPLY_TO, &*name), (CORRELATION, "1"), (PARTS, "1"), (SESSION, &*session)];
     // They replace those of a job that a worker passes on with all its headers.
@@ -47,11 +50,14 @@ pub async fn call(
     let message = message.encode_to_vec();
     let mut job = wire::message(&message)?;
     let has_ttl = job.attributes.iter().any(|it| matches!(it, Attribute::TimeToLiveMs(_)));
-    if let Some(deadline) = deadline.filter(|_| !has_ttl) {
-        job.attributes.push(Attribute::TimeToLiveMs(deadline.as_millis() as u64 + 1));
+    if !has_ttl {
+        let ttl_ms = deadline.map_or(CALL_TTL_MS, |deadline| deadline.as_millis() as u64 + 1);
+        job.attributes.push(Attribute::TimeToLiveMs(ttl_ms));
     }
+    let id = job.id().map(|id| String::from_utf8_lossy(id).into_owned());
     let job = [job];
-    queues.on(&queue, async |queue| queues.put(queue, &job).await).await?;
+    let put = queues.on(&queue, async |queue| queues.put(queue, &job).await.map(|_| queue));
+    answer.call = Some((put.await?, Withdraw { reply_to: name, correlation: "1".into(), id }));
     Ok(Body::of(answer, None).into_grpc())
 }
 
@@ -59,6 +65,8 @@ pub async fn call(
 struct Answer {
     queues: Queues,
     queue: QueueId,
+    /// The job's queue, and what withdraws the job.
+    call: Option<(QueueId, Withdraw)>,
     /// When the last take began.
     asked_ns: u64,
     /// How the call ends, once the last part has come.
@@ -88,7 +96,7 @@ impl Answer {
         };
         let (queue, _) = queues.declare_with_id(name, Some(options)).await?;
         let asked_ns = queues.session.executor().now().ns;
-        Ok(Self { queues: queues.clone(), queue, asked_ns, end: None })
+        Ok(Self { queues: queues.clone(), queue, call: None, asked_ns, end: None })
     }
 
     async fn take(&mut self) -> Result<Taken, Status> {
@@ -112,7 +120,9 @@ impl Answer {
     /// Appends a message of the answer. A long payload becomes several parts.
     async fn write(&self, message: &TakenMessage<'_>, parts: &mut Vec<u8>) -> Result<(), Refused> {
         let is_progress = message.record.header(PART) == Some(b"progress");
-        let mut add = |payload| parts.extend(written(&CallPart { payload, is_progress }));
+        let attempt = message.record.header(ATTEMPT).and_then(|it| str::from_utf8(it).ok());
+        let attempt = attempt.and_then(|it| it.parse().ok()).unwrap_or(1);
+        let mut add = |payload| parts.extend(written(&CallPart { payload, is_progress, attempt }));
         let Some(long) = message.long else {
             add(Bytes::copy_from_slice(message.record.payload));
             return Ok(());
@@ -165,6 +175,10 @@ impl Source for Answer {
 impl Drop for Answer {
     fn drop(&mut self) {
         // The shard carries out a request even if its reply is not awaited.
+        if let Some((queue, call)) = self.call.take().filter(|_| self.end.is_none()) {
+            let ask = to_json(&Ask::Withdraw(call));
+            drop(self.queues.session.ask(Request::Control { queue, ask: &ask }));
+        }
         drop(self.queues.session.ask(Request::Delete { queue: self.queue }));
     }
 }

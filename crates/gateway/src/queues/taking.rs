@@ -21,8 +21,8 @@ const LARGE_WAITS_BYTES: usize = WAIT_BYTES_MAX / 2;
 /// What further ones ask for: so little that all requests may wait at the same time. The first
 /// message comes whatever its size.
 const SMALL_WAIT_BYTES: u32 = (WAIT_BYTES_MAX - LARGE_WAITS_BYTES) as u32 / REQUESTS_IN_FLIGHT_MAX;
-/// Bytes of a trailer that is read into memory. No message of SQS has more.
-const TRAILER_BYTES_MAX: usize = 2 << 20;
+/// Bytes of a trailer that is read into memory. No step and no message of SQS has more.
+const TRAILER_BYTES_MAX: usize = 16 << 20;
 
 /// A delivery. Dropped before it is handed on, it goes back to its queue.
 #[derive(Debug)]

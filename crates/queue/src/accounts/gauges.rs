@@ -10,9 +10,9 @@ use crate::state::queue::Queue;
 use crate::store::Store;
 
 impl Store {
-    /// Notes that a pool of a queue has no worker that runs.
-    pub fn note_broken_pool(&mut self, id: QueueId, now: Now) {
-        self.catalog.note(id, Cause::WorkersFail, now);
+    /// Notes that the report of a pool of a queue shows a cause for attention.
+    pub fn note_pool(&mut self, id: QueueId, cause: Cause, now: Now) {
+        self.catalog.note(id, cause, now);
     }
 
     /// Reads a queue that has changed. Dead letters count for the queue in which they have died.

@@ -53,7 +53,7 @@ const ENDING: Rejection = conflict(
 const OTHER_OUTCOME: Rejection =
     conflict("a job with this id has finished since the put was made: it may be that of the put");
 const STARTED: Rejection =
-    conflict("the workflow has an instance with the id or key of this message, and would drop it");
+    conflict("the workflow has an instance with the id of this message, and would drop it");
 
 /// Why the messages of a put cannot have their ids.
 #[derive(Debug)]
@@ -210,8 +210,8 @@ impl Store {
         }
     }
 
-    /// Places the messages of a put as duplicates that would start an instance which exists, or
-    /// which the batch starts already. A moved message is refused instead: its original would end.
+    /// Places the messages of a put as duplicates that would start an instance which exists. A
+    /// moved message is refused instead: its original would end.
     pub(crate) fn place_starts(
         &self,
         put: &Put<'_>,
@@ -220,7 +220,7 @@ impl Store {
         if self.workflows.all.is_empty() || !self.has_workflow(put.queue) {
             return Ok(());
         }
-        let (is_moved, mut firsts) = (self.controlled.putting == Putting::Moved, BTreeMap::new());
+        let is_moved = self.controlled.putting == Putting::Moved;
         for (index, record) in put.records.iter().enumerate() {
             // The workflow itself answers callers.
             let Some(id) = ringway_workflows::id_of_start(&record).filter(|_| {
@@ -235,16 +235,10 @@ impl Store {
             let placement =
                 scratch.together.map_or_else(|| scratch.placements[index], Placement::Priority);
             let starts_now = matches!(placement, Placement::Priority(log) if log != SCHEDULED);
-            if old.is_some() {
-                self.check_repeated_start(put.queue, id, &record)?;
-            } else if let Some(first) = firsts.get(id).filter(|_| record.own_id().is_none()) {
-                check_same(first, &record)?;
-            } else {
-                if starts_now && index + 1 < put.records.count() as usize {
-                    firsts.entry(id).or_insert(record);
-                }
+            if old.is_none() {
                 continue;
             }
+            self.check_repeated_start(put.queue, id, &record)?;
             if let Some(log) = scratch.together.take() {
                 scratch.placements.resize(put.records.count() as usize, Placement::Priority(log));
             }
@@ -255,15 +249,10 @@ impl Store {
         Ok(())
     }
 
-    /// Returns true if a message with this id or key waits for the workflow of a queue.
+    /// Returns true if a message with this id waits for the workflow of a queue.
     fn may_have_start(&self, flow: QueueId, id: &str) -> bool {
-        let (queue, id) = (self.catalog.at(flow.slot() as u32), id.as_bytes());
-        let slot =
-            queue.keys.as_ref().and_then(|keys| keys.names.find(keys.names.hash_of(Some(id))));
-        let group = queue.groups.default_group();
-        let waits = |slot| group.is_some_and(|(_, group)| group.keys.needed(slot) > 0);
-        slot.is_some_and(waits)
-            || queue.known_jobs().is_some_and(|jobs| jobs.has_unfinished(jobs.hash(id)))
+        let jobs = self.catalog.at(flow.slot() as u32).known_jobs();
+        jobs.is_some_and(|jobs| jobs.has_unfinished(jobs.hash(id.as_bytes())))
     }
 }
 

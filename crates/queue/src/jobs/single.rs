@@ -3,7 +3,7 @@
 //! The table of jobs has only the sequence of an unfinished job. Its state is looked up among the
 //! messages of its group, so deliveries need not report it.
 
-use ringway_jobs::words::{LabelledJob, State};
+use ringway_jobs::words::{LabelledJob, State, Withdraw};
 use ringway_protocol::{Code, QueueId, Rejection, record};
 
 use super::letters::{AWAITS_LETTER, NO_MESSAGE, REPLACED};
@@ -11,11 +11,13 @@ use crate::clock::Now;
 use crate::log::changes::job::Job;
 use crate::log::dead_letter::Reason;
 use crate::log::logs::{SCHEDULED, priority_of};
+use crate::log::notices::Notice;
 use crate::log::piece::Piece;
 use crate::operations::define::has_no_jobs;
 use crate::state::control::jobs::noted;
 use crate::state::control::label::Label;
 use crate::state::control::tracking::wall_ms;
+use crate::state::departures::Mark;
 use crate::state::ending::Ending;
 use crate::state::groups::GroupSlot;
 use crate::state::queue::Queue;
@@ -180,6 +182,31 @@ impl Store {
         Ok(cancelled(shown, now))
     }
 
+    /// Keeps a call from beginning. Returns true if its job was removed at once. A pool may have
+    /// the job already, or its put may still be on its way: it then ends before its next delivery.
+    pub fn withdraw_call(
+        &mut self,
+        queue: QueueId,
+        call: &Withdraw,
+        now: Now,
+    ) -> Result<bool, Rejection> {
+        self.catalog.get(queue)?;
+        let mark = Mark::of_call(call.reply_to.as_bytes(), call.correlation.as_bytes());
+        let own = call.id.as_deref().and_then(|id| {
+            let (found, job, group) =
+                self.find_job(queue, id).ok().filter(|it| !it.1.state.is_finished())?;
+            let Standing { one, state, .. } = self.standing(found, group, job.sequence, now);
+            let marks = Mark::of_message(&self.segments.traits_of(&one))?;
+            marks.contains(&mark).then_some((id, state))
+        });
+        match own {
+            Some((_, State::Running)) => self.note_departure(mark, now),
+            Some((id, _)) => return self.cancel_job(queue, id, now).map(|_| true),
+            None => self.segments.notices.push(Notice::Left(mark.0)),
+        }
+        Ok(false)
+    }
+
     /// Marks the other letters of a job as replaced, and withdraws those that have returned to
     /// their groups. Returns true if the job consists only of these.
     fn cancel_letters(&mut self, id: QueueId, job: &str, now: Now) -> Result<bool, Rejection> {
@@ -302,9 +329,11 @@ impl Store {
         let delayed = holder.delayed.as_ref().and_then(|delayed| delayed.from(sequence).next());
         if let Some((piece, due_ns)) = delayed.filter(|it| has(&it.0)) {
             let due_ms = Some(wall_ms(due_ns / 1_000_000, now));
-            // Without an attempt, it was postponed, or waits a moment for the pool of its session.
+            // Without an attempt, it was postponed, or waits for the pool of its session.
             return match piece.deliveries {
-                0 if due_ns <= now.ns + SOON_NS => standing(&piece, State::Waiting, None),
+                0 if due_ns <= now.ns + SOON_NS || self.awaits_home(queue.id, group, &one) => {
+                    standing(&piece, State::Waiting, None)
+                }
                 0 => standing(&piece, State::Scheduled, due_ms),
                 _ => standing(&piece, State::Retrying, due_ms),
             };

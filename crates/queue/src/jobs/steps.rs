@@ -218,6 +218,12 @@ impl Store {
         self.offer(id, holder.group);
     }
 
+    /// Removes the dead letter of a step whose workflow has no use for it.
+    pub fn remove_letter_of_step(&mut self, letter: Stored) {
+        // If the queue is gone, so is the letter.
+        self.remove_as(letter.queue, [letter.sequence].into_iter(), Ending::Withdrawn).ok();
+    }
+
     /// Removes the state of the steps' messages in a queue that is deleted.
     pub(crate) fn forget_messages(&mut self, id: QueueId) {
         self.steps.earlier.remove(&id);

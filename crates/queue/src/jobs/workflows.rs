@@ -25,7 +25,7 @@ use crate::origin::Origin;
 use crate::state::caller::is_progress;
 use crate::state::catalog::NO_SUCH_QUEUE;
 use crate::state::groups::GroupSlot;
-use crate::state::leases::End;
+use crate::state::leases::{End, GRACE_NS};
 use crate::state::placements::Stored as Receipt;
 use crate::state::quota::Leeway;
 use crate::state::waits::Asks;
@@ -34,6 +34,8 @@ use crate::store::Store;
 
 /// Milliseconds until messages that a queue has refused are tried again.
 const REFUSED_MS: u64 = 1_000;
+/// Milliseconds after a start in which pools can report steps, as they can settle their leases.
+const GRACE_MS: u64 = GRACE_NS / 1_000_000;
 /// Milliseconds until a paused workflow is checked again.
 const PAUSED_MS: u64 = 100;
 /// Milliseconds between two lines in the log about dropped starts of a workflow.
@@ -335,7 +337,7 @@ impl Store {
         self.workflows.all.get_mut(&(queue.slot() as u32))?.workflow.next_piece(ticket, long)
     }
 
-    /// Lets a workflow follow a step that has returned from the dead letters, or refuses the step.
+    /// Lets a workflow follow a step to the dead letters or back, or refuses the step.
     pub fn offer_step(
         &mut self,
         queue: QueueId,
@@ -565,6 +567,9 @@ impl Store {
                 log::error!("the workflow of {name} cannot be used: {why}");
                 self.workflows.all.remove(&slot);
             }
+            if let Some(entry) = self.workflows.all.get_mut(&slot) {
+                entry.workflow.await_workers(now.ms(), GRACE_MS);
+            }
             self.watch_workflow(slot, now);
         }
     }
@@ -575,7 +580,10 @@ impl Store {
             let entry = self.workflows.lend_or_add(&mut self.catalog, queue.slot() as u32);
             (entry.awaits_results, entry.is_resumed) = (false, false);
             entry.findings.clear();
-            self.with_workflow(queue, now, |workflow, _| workflow.forget_tickets(clocks(now)));
+            self.with_workflow(queue, now, |workflow, _| {
+                workflow.await_workers(now.ms(), GRACE_MS);
+                workflow.forget_tickets(clocks(now));
+            });
         }
     }
 

@@ -1,6 +1,7 @@
 //! What the server has to tell the callers and workflows of jobs, until the shard sends it.
 
 use ringway_protocol::QueueId;
+use ringway_workflows::Stored;
 
 use crate::containers::heap::Heap;
 
@@ -27,11 +28,19 @@ pub enum Notice {
     Dying(Posting, Condemned),
     /// Asks a workflow whether it needs a step that has returned from the dead letters.
     Replayed(Posting, Condemned),
+    /// Tells a workflow the dead letter of a step, and asks whether it needs that letter.
+    Letter(Posting, Stored),
+    /// Tells all shards the mark of a caller that has left, or of a withdrawn call.
+    Left(u64),
 }
 
 impl Heap for Notice {
     fn heap_bytes(&self) -> usize {
-        let (Self::Ended(posting) | Self::Dying(posting, _) | Self::Replayed(posting, _)) = self;
-        posting.queue.capacity() + posting.records.heap_bytes()
+        match self {
+            Self::Ended(it) | Self::Dying(it, _) | Self::Replayed(it, _) | Self::Letter(it, _) => {
+                it.queue.capacity() + it.records.heap_bytes()
+            }
+            Self::Left(_) => 0,
+        }
     }
 }

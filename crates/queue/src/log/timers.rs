@@ -26,6 +26,8 @@ pub(crate) enum Timer {
     Idle(u32),
     /// Makes the queue in this slot forget old puts, which it remembers to detect repeats.
     Memory(u32),
+    /// Looks whether the caller has returned to the reply queue in this slot.
+    Caller(u32),
     /// Frees the blob in this slot if no message refers to it.
     Blob(u32),
     /// Runs the due steps of the workflow of the queue in this slot.

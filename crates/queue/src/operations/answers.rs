@@ -159,6 +159,9 @@ impl Store {
                 asks,
                 Asks::Take(_) | Asks::Put(_) | Asks::Purge(_) | Asks::Event(_)
             ));
+            if matches!(asks, Asks::Take(_)) && place != Place::Due {
+                self.note_lost_consumer(queue, now);
+            }
             match asks {
                 _ if place == Place::Due => {
                     self.sleepers.replies.remove(&slot);

@@ -5,6 +5,7 @@
 //! attempt needs no round trip: if the pool is lost, the oldest jobs that it has not settled count
 //! as begun, one for each worker.
 
+use ringway_jobs::definition::attempts_ceiling;
 use ringway_jobs::words::{Begin, Begun, Postpone};
 use ringway_protocol::reply::{RangeVerdict, Settlement};
 use ringway_protocol::request::{BACK_OFF, DEAD_LETTER, Failed, Finish, Range, Ranges, Settle};
@@ -15,9 +16,11 @@ use crate::containers::slab::NIL;
 use crate::log::changes::Change;
 use crate::log::dead_letter::{LastError, Reason};
 use crate::log::piece::{LOSSES_MAX, Piece};
+use crate::log::segments::Segments;
 use crate::state::caller::Caller;
 use crate::state::groups::GroupSlot;
 use crate::state::leases::{End, Found, Lease, Taker};
+use crate::state::queue::Queue;
 use crate::store::Store;
 
 /// The first and the longest pause after a failure, if the queue has no back-off. With 16
@@ -51,7 +54,10 @@ impl Store {
 
     /// Returns the caller of that message, if it is leased and has one.
     pub fn caller(&self, finish: &Finish<'_>) -> Option<Caller<'_>> {
-        Caller::in_queue(&self.leased(finish).ok()??, self.name(finish.queue).ok()?)
+        let (name, (_, one)) = (self.name(finish.queue).ok()?, self.leased_piece(finish)?);
+        let mut caller = Caller::in_queue(&self.segments.traits_of(&one), name)?;
+        caller.attempt = one.deliveries;
+        Some(caller)
     }
 
     /// Returns the bytes that leave the queue when that message is acknowledged: none if another
@@ -88,7 +94,7 @@ impl Store {
     /// Returns `None` if the job is not leased any more.
     ///
     /// If a job would expire before its next delivery, this delivery counts as its last one. So its
-    /// caller gets the error instead of a timeout.
+    /// caller gets the error instead of a timeout. A call runs again only if that was asked for.
     pub fn after_failure(
         &mut self,
         finish: &Finish<'_>,
@@ -105,9 +111,11 @@ impl Store {
             (self.catalog.at(slot), self.leases.begun_with(lease, one.sequence));
         let (_, limit) = queue.attempts_max(&self.segments, &one, pool_limit.unwrap_or(0));
         let expires_ms = queue.expires_at_ms(&self.segments, &one);
-        let is_last =
-            [limit, failed.deliveries_max].iter().any(|it| (1..=one.deliveries).contains(it))
-                || expires_ms.is_some_and(|at_ms| at_ms <= now.ms() + u64::from(delay_ms));
+        let asks_for_retry =
+            failed.delay_ms != BACK_OFF || failed.deliveries_max > 0 || pool_limit > Some(0);
+        let is_last = !asks_for_retry && queue.is_call_without_retries(&self.segments, &one)
+            || [limit, failed.deliveries_max].iter().any(|it| (1..=one.deliveries).contains(it))
+            || expires_ms.is_some_and(|at_ms| at_ms <= now.ms() + u64::from(delay_ms));
         let reason = match failed.delay_ms {
             DEAD_LETTER => Some(Reason::Rejected),
             _ => is_last.then_some(Reason::Deliveries),
@@ -198,6 +206,18 @@ impl Store {
     }
 }
 
+impl Queue {
+    /// Returns true for a call whose attempts neither its caller nor its queue has chosen.
+    fn is_call_without_retries(&self, segments: &Segments, one: &Piece) -> bool {
+        let job = segments.traits_of(one);
+        let caller = Caller::in_queue(&job, self.name.as_str());
+        caller.is_some_and(|it| it.accepts_parts && !it.is_workflow())
+            && job.attempts_max().is_none()
+            && self.options.deliveries_max > 0
+            && attempts_ceiling(&self.options, self.features()) == u32::MAX
+    }
+}
+
 /// Follows the jobs that pools begin.
 impl Store {
     /// Notes that a pool begins a job, unless the reply says that it must not. This makes the
@@ -210,6 +230,7 @@ impl Store {
         let Lease { subscription: index, id: lease, .. } = self.leases[slot];
         if index != NIL {
             self.subscriptions[index].workers = job.workers.max(1);
+            self.subscriptions[index].moves_sessions = job.moves_sessions;
         }
         if index != NIL && !std::mem::replace(&mut self.subscriptions[index].is_pool, true) {
             for slot in self.leases_of(index) {
@@ -221,10 +242,15 @@ impl Store {
         } else if self.leases[slot].taker != Taker::Pool {
             self.give_to_pool(slot);
         }
-        if !job.is_running && self.is_cancelled(queue, &one) {
+        let holder = self.leases[slot].holder();
+        let found = self.catalog.at(holder.slot);
+        let is_paused = found.pause.takes || found.groups.at(holder.group).paused;
+        let is_unwanted = self.is_cancelled(queue, &one)
+            || job.is_late && is_paused
+            || found.mortal && self.is_given_up(holder.slot, &one, now);
+        if !job.is_running && is_unwanted {
             return Ok(Begun::Cancelled);
         }
-        let holder = self.leases[slot].holder();
         if job.is_late
             && let Some(control) = &mut self.catalog.at_mut(holder.slot).control
             && !control.limiter(holder.group).charge_late(&mut self.segments, holder, &one, now.ns)
@@ -235,6 +261,13 @@ impl Store {
         self.leases.begun.insert((slot, sequence), attempts_max);
         self.segments.changes.record(|| Change::Begun { queue, lease, sequence, attempts_max });
         Ok(Begun::Noted)
+    }
+
+    /// Returns true if a message is a call whose caller has left, or whose deadline has passed.
+    fn is_given_up(&self, slot: u32, one: &Piece, now: Now) -> bool {
+        Caller::of(&self.segments.traits_of(one)).is_some()
+            && (self.is_abandoned(one)
+                || self.catalog.at(slot).has_expired(&self.segments, one, now))
     }
 
     /// Notes and records that a lease belongs to a pool.

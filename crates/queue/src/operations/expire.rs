@@ -52,6 +52,7 @@ impl Store {
                 Timer::Kept(slot) => self.look_at_kept(slot, now),
                 Timer::Idle(slot) => self.look_at_use(slot, now),
                 Timer::Memory(slot) => self.look_at_memory(slot, now),
+                Timer::Caller(slot) => self.look_for_caller(slot, now),
                 Timer::Blob(slot) => self.look_at_blob(slot, now),
                 Timer::Workflow(_) | Timer::Control(_) | Timer::Moves(_) => {
                     self.on_timer(timer, now)

@@ -329,6 +329,9 @@ impl Store {
                 _ => {}
             }
         }
+        if !matches!(end, End::Acknowledged) && self.sessions.has_homes() {
+            self.interrupt_sessions(holder, piece, !matches!(end, End::Undelivered(_)));
+        }
         self.on_unleased(holder, piece, end);
     }
 

@@ -36,6 +36,7 @@ impl Store {
             queue.logs.begin_at(first_unused(queue.logs.first.next_sequence(), now));
         }
         self.await_consumers(now);
+        self.await_callers(now);
         self.forget_stale_errors();
         // The other store computed the due times of scheduled messages from its own wall clock.
         self.schedule.place_again(now);

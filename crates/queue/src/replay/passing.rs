@@ -48,6 +48,7 @@ impl Store {
     pub fn lead_again(&mut self) {
         let now = self.time();
         self.await_consumers(now);
+        self.await_callers(now);
         for id in Vec::<QueueId>::from_iter(self.catalog.iter().map(|queue| queue.id)) {
             let slot = id.slot() as u32;
             if self.catalog.at(slot).known_featured().is_some() {

@@ -1,13 +1,20 @@
 //! The caller of a job: where the job's message asks for the result to be sent, and the messages
 //! that are sent there.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
 use ringway_protocol::bytes::Append;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringway_protocol::name::{DEAD_LETTER_SUFFIX, REPLIES_PREFIX};
-use ringway_protocol::record::{CORRELATION, FINAL, PART, PARTS, REPLY_TO, RESTRICTED, RUN};
+use ringway_protocol::record::{
+    ATTEMPT, CORRELATION, FINAL, PART, PARTS, REPLY_TO, RESTRICTED, RUN,
+};
 use ringway_protocol::{Attribute, Code, QueueId, QueueName, Record, Records, Rejection, record};
-use ringway_workflows::{SUFFIX, Ticket};
+use ringway_workflows::{LETTER, SUFFIX, Ticket};
 
+use super::departures::{Absence, Departures};
 use super::told::Told;
 use crate::log::dead_letter::{QUEUE_HEADER, shortened};
 use crate::log::notices::Posting;
@@ -32,6 +39,8 @@ pub struct Caller<'a> {
     pub is_restricted: bool,
     /// Whether the caller accepts progress, and a result in several messages.
     pub accepts_parts: bool,
+    /// The attempt that answers, if it is known.
+    pub attempt: u32,
     correlation: Option<&'a [u8]>,
     run: Option<&'a [u8]>,
     ttl_ms: u64,
@@ -44,6 +53,7 @@ impl<'a> Caller<'a> {
             queue: QueueName::check(record.header(REPLY_TO)?).unwrap_or_default(),
             is_restricted: record.header(RESTRICTED).is_some(),
             accepts_parts: record.header(PARTS).is_some(),
+            attempt: 0,
             correlation: record.header(CORRELATION),
             run: record.header(RUN),
             ttl_ms: record.traits().ttl_ms,
@@ -118,6 +128,14 @@ impl<'a> Caller<'a> {
         self.part(b"replayed", [queue.0, sequence].map(u64::to_le_bytes).as_flattened())
     }
 
+    /// Returns the message that tells a workflow where the dead letter of its step is, if the
+    /// caller is a workflow.
+    pub(crate) fn letter(&self, queue: QueueId, sequence: u64) -> Option<Posting> {
+        let place = [queue.0, sequence].map(u64::to_le_bytes);
+        (self.is_workflow() && self.run.is_some() && !self.is_restricted)
+            .then(|| self.part(LETTER, place.as_flattened()))
+    }
+
     fn posting(&self) -> Posting {
         Posting { queue: self.queue.to_owned(), records: Vec::new(), count: 0 }
     }
@@ -129,7 +147,9 @@ impl<'a> Caller<'a> {
     }
 
     fn add(&self, posting: &mut Posting, part: Option<&[u8]>, payload: &[u8]) {
+        let attempt = (self.accepts_parts && self.attempt > 1).then(|| self.attempt.to_string());
         let attributes = [
+            attempt.as_ref().map(|it| Attribute::Header { name: ATTEMPT, value: it.as_bytes() }),
             self.correlation.map(|value| Attribute::Header { name: CORRELATION, value }),
             self.run.map(|value| Attribute::Header { name: RUN, value }),
             part.map(|value| Attribute::Header { name: PART, value }),
@@ -149,12 +169,15 @@ pub fn is_progress(records: Records<'_>) -> bool {
     records.iter().take(1).any(|first| first.headers().any(|header| header == (PART, PROGRESS)))
 }
 
-/// What the callers of dying messages know.
+/// What a store knows about callers.
 #[derive(Debug, Default)]
 pub(crate) struct Callers {
     /// Messages that can become dead letters because their callers were notified, with their
     /// errors.
     pub told: Told,
+    /// The callers that may have left, by the slots of their reply queues. Each has one timer.
+    pub absent: BTreeMap<u32, Absence>,
+    pub departures: Rc<RefCell<Departures>>,
 }
 
 /// The kind of the messages in a posting.
@@ -167,7 +190,8 @@ pub enum Post {
     Answer,
     /// The report of a pool.
     Report,
-    /// A step that has returned from the dead letters. Its workflow accepts or refuses it at once.
+    /// A step that has become a dead letter, or has returned from the dead letters. Its workflow
+    /// accepts or refuses it at once.
     Replayed,
     /// An answer that is no larger than the call which leaves the server for it. It needs no room
     /// of its own, so it is accepted also while other answers wait.

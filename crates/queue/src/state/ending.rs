@@ -19,9 +19,11 @@ pub(crate) enum Ending {
     Done,
     Expired,
     Cancelled,
+    /// It is a call whose caller has left, or has withdrawn it.
+    Abandoned,
     /// Its workflow does not need it any more, or its end was reported already.
     Withdrawn,
-    /// It has failed, and its workflow knows that and sends the step again.
+    /// It has failed, and its workflow sends the step again or handles the failure.
     Repeated,
     Purged,
     Removed,
@@ -43,7 +45,7 @@ impl Ending {
         match self {
             Self::Done => State::Done,
             Self::Expired => State::Expired,
-            Self::Cancelled | Self::Withdrawn => State::Cancelled,
+            Self::Cancelled | Self::Abandoned | Self::Withdrawn => State::Cancelled,
             _ => State::Removed,
         }
     }
@@ -55,6 +57,7 @@ impl Ending {
             Self::Done | Self::Withdrawn | Self::Repeated => return None,
             Self::Expired => "no worker had time for it before it expired",
             Self::Cancelled => "it was cancelled",
+            Self::Abandoned => "its caller had stopped waiting, or was disconnected for too long",
             Self::Purged => "it was purged",
             Self::Removed => "it was removed from its queue",
             Self::Dropped => "it was dropped, because its queue was full",

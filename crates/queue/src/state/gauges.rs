@@ -17,10 +17,11 @@ use crate::log::logs::SCHEDULED;
 use crate::log::segments::Segments;
 
 /// The causes that a queue can have, the worst first.
-pub(crate) const CAUSES: [Cause; 10] = [
+pub(crate) const CAUSES: [Cause; 11] = [
     Cause::WorkersFail,
     Cause::Stuck,
     Cause::QueueFull,
+    Cause::DeployFailed,
     Cause::WorkflowStuck,
     Cause::ScheduleRefused,
     Cause::MessagesExpire,
@@ -30,8 +31,9 @@ pub(crate) const CAUSES: [Cause; 10] = [
     Cause::Paused,
 ];
 /// Those that are events. They last for a while after the latest one.
-const EVENTS: [Cause; 5] = [
+const EVENTS: [Cause; 6] = [
     Cause::WorkersFail,
+    Cause::DeployFailed,
     Cause::QueueFull,
     Cause::MessagesExpire,
     Cause::LeasesExpire,
@@ -206,7 +208,8 @@ impl Gauges {
         if *self.end_of(event) <= now_s || *self.start_of(event) == 0 {
             *self.start_of(event) = now_s + patience_s;
         }
-        let seconds = if event == Cause::WorkersFail { REPORT_SECONDS } else { EVENT_SECONDS };
+        let is_reported = matches!(event, Cause::WorkersFail | Cause::DeployFailed);
+        let seconds = if is_reported { REPORT_SECONDS } else { EVENT_SECONDS };
         (*self.end_of(event), self.has_causes) = (now_s + seconds, !self.is_internal);
     }
 

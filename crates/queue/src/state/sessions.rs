@@ -25,6 +25,10 @@ pub(crate) struct Home {
     /// When the session moves to another subscription. It is set while the session's next message
     /// waits.
     pub moves_ns: Option<u64>,
+    /// Whether the subscription got the session's last turn, and has not failed at it.
+    pub is_warm: bool,
+    /// The same before the last delivery, which may return without having begun.
+    pub was_warm: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +36,13 @@ pub(crate) struct Waiting {
     pub queue: QueueId,
     pub group: usize,
     pub until_ns: u64,
+    /// Whether it waits only because its subscription keeps its sessions.
+    pub is_overdue: bool,
+}
+
+/// Returns the hash by which a session of a group is found.
+pub(crate) fn hash_of_session(queue: QueueId, group: usize, session: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64_with_seed(session, queue.0.rotate_left(16) ^ group as u64)
 }
 
 impl Sessions {
@@ -39,6 +50,20 @@ impl Sessions {
     #[inline]
     pub fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
+    }
+
+    /// Returns true if any session may have a home.
+    #[inline]
+    pub fn has_homes(&self) -> bool {
+        !self.recent.is_empty()
+    }
+
+    pub fn find(&self, session: u64) -> Option<&Home> {
+        self.recent.get(&session).or_else(|| self.older.get(&session))
+    }
+
+    pub fn find_mut(&mut self, session: u64) -> Option<&mut Home> {
+        self.recent.get_mut(&session).or_else(|| self.older.get_mut(&session))
     }
 
     /// Returns the home of a session. A new session gets `new`.

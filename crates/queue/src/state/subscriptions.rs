@@ -45,6 +45,8 @@ pub(crate) struct Subscription {
     pub workers: u32,
     /// Whether the jobs of the pool run in one process.
     pub shares_process: bool,
+    /// Whether the pool lets its sessions move while it is busy.
+    pub moves_sessions: bool,
     /// The newest and the oldest of the subscription's leases.
     pub leases: u32,
     pub oldest_lease: u32,
@@ -75,6 +77,12 @@ impl Subscription {
             return 0;
         }
         self.messages_max.saturating_sub(self.messages).min(self.batch_max)
+    }
+
+    /// Returns true if its sessions wait for it however long it is busy. A consumer that wants no
+    /// more messages, such as a pool that drains, gives them up.
+    pub fn keeps_sessions(&self) -> bool {
+        !self.moves_sessions && (self.messages_max > 0 || self.share.is_some())
     }
 
     /// Returns the number of unsettled messages, and their bytes.
@@ -164,6 +172,7 @@ impl Subscriptions {
             is_pool: false,
             workers: 0,
             shares_process: false,
+            moves_sessions: false,
             leases: NIL,
             oldest_lease: NIL,
             pushed: 0,
@@ -314,7 +323,12 @@ mod tests {
     fn the_least_recent_sessions_are_forgotten() {
         let mut sessions = Sessions::default();
         let mut home = |session, new| {
-            let new = Home { subscription: SubscriptionId(new), moves_ns: None };
+            let new = Home {
+                subscription: SubscriptionId(new),
+                moves_ns: None,
+                is_warm: false,
+                was_warm: false,
+            };
             sessions.home(session, new).subscription.0
         };
         for session in 0..3 * SESSIONS_MAX as u64 {

@@ -5,6 +5,7 @@
 //! its shard. Limits apply only to requests, not to changes that a store applies, so a host of a
 //! cluster can hold the queues of a host with more shards.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use crate::containers::tally::Total;
 use crate::limits::SPARE_BUFFER_BYTES_MAX;
 use crate::log::headroom::Headroom;
 use crate::log::journal::Journal;
+use crate::state::departures::Departures;
 use crate::state::leases::LeasesByConsumer;
 use crate::state::placements::SharedScratch;
 use crate::state::reserve::Reserve;
@@ -30,6 +32,7 @@ pub(crate) struct Shared {
     leases: Total,
     further_leased: Total,
     reserve: Rc<Reserve>,
+    departures: Rc<RefCell<Departures>>,
     leases_by_consumer: LeasesByConsumer,
     takes: Total,
     subscriptions: Total,
@@ -66,6 +69,7 @@ impl Store {
         self.leases.join(&shard.leases, &shard.leases_by_consumer);
         self.leases.further.join(&shard.further_leased);
         self.leases.reserve = shard.reserve.clone();
+        self.callers.departures = shard.departures.clone();
         self.waits.join(&shard.takes, &shard.held_by_asker);
         self.subscriptions.count.join(&shard.subscriptions);
         self.held_puts.join(&shard.held);

@@ -56,7 +56,14 @@ pub(super) fn of(
         }
         Cause::LeasesExpire => vec![case.slow()],
         Cause::DeadLetters => vec![case.letters()],
-        Cause::WorkersFail => vec![case.broken_pool()],
+        Cause::WorkersFail => {
+            vec![case.pool(&format!("The workers of a pool of {name} cannot start."))]
+        }
+        Cause::DeployFailed => {
+            vec![
+                case.pool(&format!("A pool of {name} cannot load its new code, and runs the old.")),
+            ]
+        }
         _ => vec![case.failing()],
     };
     for entry in &mut entries {
@@ -84,10 +91,9 @@ impl Case<'_> {
         self.now.wall_ms.saturating_sub(age_ms)
     }
 
-    fn broken_pool(&self) -> Entry {
-        let text = format!("The workers of a pool of {} cannot start.", self.name);
+    fn pool(&self, text: &str) -> Entry {
         let remedy = "Correct the error in the log of that pool. This shows its host and process";
-        Entry::new(self.cause, &format!("pool of {}", self.name), &text, remedy).run("work ls")
+        Entry::new(self.cause, &format!("pool of {}", self.name), text, remedy).run("work ls")
     }
 
     fn stuck(&self, index: usize, group: &Group) -> Option<Entry> {

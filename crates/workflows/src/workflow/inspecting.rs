@@ -72,8 +72,9 @@ impl Workflow {
         while let Some(id) = self.withdrawing.first().filter(|_| count < PART_MAX).cloned() {
             self.change(&id, now, &mut |_| (), |turn| {
                 for at in 0..turn.instance.withdrawals.len() {
+                    let is_kept = turn.instance.keeps(&turn.instance.withdrawals[at]);
                     let withdrawal = &mut turn.instance.withdrawals[at];
-                    if !std::mem::replace(&mut withdrawal.is_asked, true) {
+                    if !is_kept && !std::mem::replace(&mut withdrawal.is_asked, true) {
                         let attempt = (withdrawal.place, withdrawal.attempt, withdrawal.message);
                         turn.ask((&id, flow), attempt, true, &mut questions);
                         count += 1;

@@ -239,7 +239,8 @@ impl Turn<'_> {
         }
         if place.0 < self.outcome() {
             // It was recalled before a restart.
-            let is_own = |it: &Withdrawal| (it.place, it.attempt) == (place, attempt);
+            let is_own =
+                |it: &Withdrawal| (it.place, it.attempt) == (place, attempt) && !it.is_letter;
             let is_recalled = state.progress == Progress::Due
                 && self.instance.withdrawals.iter().any(|it| is_own(it) && it.message.is_some());
             if is_recalled || terms.holds_back {

@@ -77,7 +77,7 @@ impl Workflow {
         let known = self.instances.get(id).and_then(|instance| instance.input_hash(id));
         let known = known.or_else(|| self.packed.get(id)?.input_hash());
         if known.is_some_and(|it| it != short_hash(part_hash(id, input))) {
-            let sentence = "an instance with another input has this id or key: choose another id";
+            let sentence = "an instance with another input has this id: choose another id";
             return Err(Rejection::new(Code::Conflict, sentence));
         }
         Ok(())

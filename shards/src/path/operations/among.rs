@@ -38,6 +38,8 @@
 //!                reply: empty
 //!  keyed         | queue u64 |
 //!                reply: | holds messages with keys u8 |
+//!  departures    | marks x u64 |
+//!                reply: empty
 //! ```
 //!
 //! The parts of a spread queue also push their demand to a subscription, as the reply to a credit:
@@ -106,6 +108,8 @@ pub const DEAD_LETTERS: u8 = 0x76;
 pub const ALLOW: u8 = 0x6f;
 /// Asks whether a part of a queue holds messages with keys, and whether it remembers ids.
 pub const KEYED: u8 = 0x6e;
+/// Tells a shard of callers that have left, and of withdrawn calls.
+pub const DEPARTURES: u8 = 0x6d;
 
 /// Appends the frame in which a part reports its demand.
 pub(crate) fn write_demand(out: &mut Vec<u8>, (stream, request): (u32, u32), demand: Demand) {
@@ -357,6 +361,11 @@ pub fn perform(
             let facts = [store.holds_keys(queue), store.remembers_ids(queue, performer.now)];
             answer(out, frame.header, |out| out.extend(facts.map(u8::from)));
         }),
+        DEPARTURES => {
+            performer.note_departures(frame.body);
+            answer(out, frame.header, |_| ());
+            Ok(())
+        }
         PORTION => return performer.serve_move(asker, frame, out),
         BY_NAME | STEP_CHUNKS => return put_by_name(performer, asker, frame, out),
         PUT_NOW => return performer.put_now(asker, frame, out),

@@ -6,7 +6,7 @@ use ringway_protocol::request::Finish;
 use ringway_protocol::{Attribute, BlobId, Code, Kind, QueueId, Rejection, record};
 use ringway_workflows::{Send, Stored};
 
-use super::among::{BY_NAME, INQUIRE, STEP_CHUNKS};
+use super::among::{BY_NAME, DEPARTURES, INQUIRE, STEP_CHUNKS};
 use super::runner::{Begun, Runner};
 use super::{Operation, Refusal, ShardReply};
 use crate::origin::Origin;
@@ -17,13 +17,20 @@ use crate::queue::Posting;
 const CHUNKS_PER_REQUEST: usize = 8;
 /// A payload with more bytes is only written once its queue has said that it has room.
 const ANNOUNCED_BYTES_MIN: u64 = 128 << 10;
+/// The marks of departures in one request. They fit a frame.
+const MARKS_BYTES_MAX: usize = 64 << 10;
+
+const APART: &str = "it has an operation of its own";
 
 impl Runner<'_> {
     /// Passes postings and questions on to other shards, and reports the outcomes to their senders.
     pub fn forward(&mut self, mut forwards: Vec<Forward>) {
-        for long in forwards.extract_if(.., |it| matches!(it, Forward::LongStep(..))) {
-            if let Forward::LongStep(flow, send) = long {
-                self.forward_long_step(flow, send);
+        let is_apart = |it: &mut Forward| !matches!(it, Forward::Post(..) | Forward::Inquire(..));
+        for forward in forwards.extract_if(.., is_apart) {
+            match forward {
+                Forward::LongStep(flow, send) => self.forward_long_step(flow, send),
+                Forward::Departures(marks) => self.forward_departures(marks),
+                Forward::Post(..) | Forward::Inquire(..) => unreachable!("these stay"),
             }
         }
         if forwards.is_empty() {
@@ -56,7 +63,7 @@ impl Runner<'_> {
                             runner
                                 .ask((shard, number), INQUIRE, |out| encode_inquiry(inquiry, out));
                         }
-                        Forward::LongStep(..) => unreachable!("it has an operation of its own"),
+                        Forward::LongStep(..) | Forward::Departures(_) => unreachable!("{APART}"),
                     }
                 }
             });
@@ -67,6 +74,18 @@ impl Runner<'_> {
                 note(runner.performer, forward, &reply);
             };
             operation.replies(hear).await;
+        });
+    }
+
+    /// Tells all other shards of departures. Without room for that, their calls only expire.
+    fn forward_departures(&mut self, marks: Vec<u8>) {
+        if self.handoffs.shards() == 1 || self.check_room(false).is_err() {
+            return;
+        }
+        self.spawn((self.no_origin(), Kind::Put), None, |operation| async move {
+            for marks in marks.chunks(MARKS_BYTES_MAX) {
+                operation.tell_all(DEPARTURES, marks).await;
+            }
         });
     }
 
@@ -193,7 +212,7 @@ fn note(performer: &mut Performer, forward: Forward, reply: &ShardReply<'_>) {
             Ok(stored) => performer.note_posted(&sender, Ok(stored)),
             Err((code, why)) => performer.note_posted(&sender, Err((code, &why))),
         },
-        Forward::LongStep(..) => unreachable!("it has an operation of its own"),
+        Forward::LongStep(..) | Forward::Departures(_) => unreachable!("{APART}"),
     }
 }
 

@@ -28,10 +28,15 @@ impl Operation {
     /// Tells all other shards about a change that this shard has made. Returns when all of them
     /// have applied it. `change` is the encoded change.
     pub async fn tell(&self, change: &[u8]) {
+        self.tell_all(TELL, change).await;
+    }
+
+    /// Sends a request to all other shards, and waits for their replies.
+    pub async fn tell_all(&self, kind: u8, body: &[u8]) {
         self.with(|runner| {
             let here = runner.here();
             for shard in (0..runner.handoffs.shards()).filter(|shard| *shard != here) {
-                runner.ask((shard, 0), TELL, |out| out.extend_from_slice(change));
+                runner.ask((shard, 0), kind, |out| out.extend_from_slice(body));
             }
         });
         self.replies(|_, _| ()).await;

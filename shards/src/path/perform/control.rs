@@ -134,6 +134,7 @@ impl Performer {
             Ask::Watch {} => return Ok(to_json(&store.watch(queue)?)),
             Ask::Show(id) => return Ok(to_json(&store.job(queue, &id, now)?)),
             Ask::Cancel(id) => return Ok(to_json(&store.cancel_job(queue, &id, now)?)),
+            Ask::Withdraw(call) => return Ok(to_json(&store.withdraw_call(queue, &call, now)?)),
             Ask::Wait(_)
             | Ask::WaitWatch(_)
             | Ask::Move(_)

@@ -14,7 +14,8 @@ use super::administer::report_options;
 use super::{Asker, Performed, Performer};
 use crate::origin::UserId;
 pub use crate::queue::Post;
-use crate::queue::{AfterFailure, Condemned, Notice, Posting, Report, Store};
+use crate::queue::journal::CONTENTS_FORMAT;
+use crate::queue::{AfterFailure, Condemned, Mark, Notice, Posting, Report, Store};
 
 /// Milliseconds until the job of a lane runs again if the posting to its caller was refused.
 const REFUSED_MS: u32 = 1_000;
@@ -232,15 +233,31 @@ impl Performer {
     /// these.
     pub fn send_notices(&mut self) -> usize {
         let notices: Vec<_> = self.stores.active_mut().flat_map(Store::take_notices).collect();
-        let count = notices.len();
+        let (count, mut marks) = (notices.len(), Vec::new());
         for notice in notices {
             match notice {
+                Notice::Left(mark) => marks.extend(mark.to_le_bytes()),
+                Notice::Letter(posting, letter) => self.send(posting, Sender::Letter(letter)),
                 Notice::Ended(posting) => self.send(posting, Sender::Ended),
                 Notice::Dying(posting, message) => self.send(posting, Sender::DeadLetter(message)),
                 Notice::Replayed(posting, step) => self.send(posting, Sender::Replayed(step)),
             }
         }
+        if !marks.is_empty() {
+            self.note_departures(&marks);
+            // Hosts of an earlier version do not know this request.
+            if self.stores.journal().allows(CONTENTS_FORMAT) {
+                self.forwards.push(Forward::Departures(marks));
+            }
+        }
         count
+    }
+
+    /// Notes callers that have left and withdrawn calls, with 8 bytes for each.
+    pub fn note_departures(&mut self, marks: &[u8]) {
+        for mark in marks.as_chunks().0 {
+            self.stores.first().note_departure(Mark(u64::from_le_bytes(*mark)), self.now);
+        }
     }
 
     /// Puts a posting into its queue, or leaves that to an operation if another log has the
@@ -263,6 +280,7 @@ impl Performer {
     /// Tells the sender of a posting where it is stored, or why it is not.
     pub fn note_posted(&mut self, sender: &Sender, outcome: Result<Stored, (Code, &str)>) {
         let is_refused = matches!(outcome, Err((Code::NoSuchQueue | Code::Conflict, _)));
+        let is_unwanted = matches!(outcome, Err((Code::Conflict, _)));
         let is_answer = matches!(sender.post(), Post::Answer | Post::Replacement);
         let outcome = match outcome {
             // A caller whose queue is gone no longer waits for the answer.
@@ -280,10 +298,13 @@ impl Performer {
             Sender::Replayed(step) if outcome.is_ok() || is_refused => {
                 self.stores.of(step.0).note_offered(*step, !is_refused, self.now);
             }
+            Sender::Letter(letter) if is_unwanted => {
+                self.stores.of(letter.queue).remove_letter_of_step(*letter);
+            }
             // The message waits, and its posting is repeated later.
             Sender::DeadLetter(_) | Sender::Replayed(_) => {}
             // A workflow also finds out by itself that its message is gone.
-            Sender::Ended | Sender::Pool => {}
+            Sender::Ended | Sender::Pool | Sender::Letter(_) => {}
         }
     }
 
@@ -385,6 +406,8 @@ pub enum Sender {
     Ended,
     /// A step that has returned from the dead letters.
     Replayed(Condemned),
+    /// The dead letter of a step.
+    Letter(Stored),
     /// The job of a thread of this process. The job ends when the posting is stored.
     Lane(Ending),
     /// A worker pool. It needs no outcome, because its next report follows soon.
@@ -400,6 +423,8 @@ pub enum Forward {
     Inquire(QueueId, Inquiry),
     /// A step of the workflow of this queue whose payload has to become a blob, on any shard.
     LongStep(QueueId, Send),
+    /// The marks of callers that have left and of withdrawn calls, for all other shards.
+    Departures(Vec<u8>),
 }
 
 impl Sender {
@@ -408,6 +433,7 @@ impl Sender {
         match self {
             Self::Workflow(queue, _) | Self::Lane(Ending { queue, .. }) => Some(*queue),
             Self::DeadLetter(message) | Self::Replayed(message) => Some(message.0),
+            Self::Letter(letter) => Some(letter.queue),
             Self::Ended | Self::Pool => None,
         }
     }
@@ -418,7 +444,7 @@ impl Sender {
             Self::Workflow(_, ticket) if !ticket.is_answer => Post::of_step(ticket),
             Self::Workflow(..) | Self::DeadLetter(_) | Self::Ended => Post::Answer,
             Self::Lane(ending) => ending.post,
-            Self::Replayed(_) => Post::Replayed,
+            Self::Replayed(_) | Self::Letter(_) => Post::Replayed,
             Self::Pool => Post::Report,
         }
     }

@@ -5,14 +5,17 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"os/signal"
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -88,6 +91,17 @@ func doStep(ctx context.Context, job *ringway.Job, it work) error {
 		for exists(ledger) && !exists(mark(it.Case, "open")) {
 			time.Sleep(20 * time.Millisecond)
 		}
+	case it.Step == "counted":
+		count(it.Case, job)
+	case it.Step == "stream":
+		for _, part := range []byte("0123") {
+			if err := job.Progress(ctx, []byte{part}); err != nil {
+				log.Print(err)
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+	case it.Step == "ship":
+		time.Sleep(500 * time.Millisecond)
 	case it.Step == "long":
 		if err := job.Progress(ctx, []byte("half of it")); err != nil {
 			log.Print(err)
@@ -96,6 +110,27 @@ func doStep(ctx context.Context, job *ringway.Job, it work) error {
 	}
 	job.SetResult([]byte(result))
 	return nil
+}
+
+// counts is the cache of the sessions' counts.
+var counts sync.Map
+
+// count adds one to the count of a job's session, which is the length of a file.
+func count(name string, job *ringway.Job) {
+	session := job.Header("ringway-session")
+	file, err := os.OpenFile(mark(session, "count"), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	check(err)
+	_, err = file.WriteString(".")
+	check(err)
+	length, err := file.Seek(0, io.SeekCurrent)
+	check(errors.Join(err, file.Close()))
+	known, isCached := counts.Swap(session, length)
+	if !job.ContinuesSession() {
+		known = length - 1
+	} else if !isCached {
+		known = -1
+	}
+	note("counted", fields{"case": name, "session": session, "known": known, "stored": length - 1})
 }
 
 // handleTask does a task that a caller in Python has put.

@@ -37,6 +37,11 @@ pub enum Entry {
     Ticked { id: String, sequence: u64 },
     /// A worker has run the handler of a task's final failure.
     Mourned { case: String },
+    /// A worker has added one to the stored count of a session. `known` is what it has taken for
+    /// that count, from its cache if its job continued the session.
+    Counted { case: String, session: String, known: i64, stored: i64 },
+    /// A caller has got this progress, each part with its attempt.
+    Streamed { case: String, parts: Vec<(u32, String)> },
     /// A worker has begun a job.
     Began(Begin),
     /// A worker is about to answer.

@@ -160,7 +160,10 @@ fn harm(
             if drains && !status.success() {
                 return Err(format!("the server drained and ended with {status}"));
             }
-            ground.start_again(shards).map(|()| format!("it ended with {status}"))
+            // An upgrade can take longer than a step may.
+            let away = Duration::from_secs(if drains && chance.once_in(2) { 4 } else { 0 });
+            thread::sleep(away);
+            ground.start_again(shards).map(|()| format!("it ended with {status}, for {away:?}"))
         }
         Fault::StopServer => {
             let time = Duration::from_millis(chance.between(STOP_MS.0, STOP_MS.1));

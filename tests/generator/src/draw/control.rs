@@ -38,6 +38,11 @@ impl Draw<'_> {
             }
             "options" | "controls" | "watch" | "history" | "summary" => json!({}),
             "show" | "cancel" | "retry" | "delete" => json!(self.id()),
+            "withdraw" => json!({
+                "reply_to": self.name(),
+                "correlation": self.label(),
+                "id": self.maybe(Self::id),
+            }),
             "wait" => json!({
                 "id": self.id(),
                 "wait_ms": self.short_ms(),
@@ -109,6 +114,7 @@ impl Draw<'_> {
                 "attempts_max": self.chance.below(3),
                 "late": self.chance.once_in(4),
                 "running": self.chance.once_in(4),
+                "moves_sessions": self.chance.once_in(4),
             }),
             "postpone" => json!({ "lease": lease.0, "index": index, "delay_ms": self.short_ms() }),
             "handlers" => {

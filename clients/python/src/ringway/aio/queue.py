@@ -32,7 +32,7 @@ from ringway.core.control import (
     read_job,
 )
 from ringway.core.deadline import Deadline, Timeout
-from ringway.core.job import SESSION
+from ringway.core.job import ATTEMPTS, SESSION
 from ringway.core.options import OptionValues, only, patch_of, values_of
 from ringway.core.records import (
     BATCH_BYTES_MAX,
@@ -403,7 +403,8 @@ class Queue(Source, Scheduled):
 
         :class:`ringway.JobFailed` with the last error if the request has become a dead letter.
         """
-        return await self._client.requester.request(self, payload, timeout)
+        call = await self._client.requester.call(self, NewMessage(payload), timeout, False)
+        return await call.result()
 
     async def call(
         self,
@@ -412,17 +413,28 @@ class Queue(Source, Scheduled):
         session: Text | None = None,
         headers: Mapping[str, Text] | None = None,
         timeout: Seconds | None = None,
+        id: Label | None = None,
+        attempts: int | None = None,
     ) -> Call:
         """Puts a job for a worker pool (``ringway work``) and waits for its progress and result.
 
-        Jobs of one session go to the same worker while it is alive.
+        Jobs of one session go to the same worker while it is alive. An exception of the worker
+        ends the call, unless ``attempts``, the pool or the queue allow more than one. Without a
+        ``timeout``, that of the client begins again with each progress.
         """
         extra: dict[str, Text] = dict(headers or {})
         if session is not None:
             extra[SESSION] = session
+        if attempts is not None:
+            extra[ATTEMPTS] = str(arguments.whole(attempts, "attempts", least=1))
+        return await self.call_with(payload, NewMessage(id=id, headers=extra), timeout)
+
+    async def call_with(self, payload: Body, job: NewMessage, timeout: Timeout) -> Call:
+        """Like :meth:`call`, for a job with the attributes of a message."""
         with Reading(payload) as reading:
-            body = await store(self._carrier, self.ask, payload, timeout)
-            call = await self._client.requester.call(self, body, extra, timeout)
+            body, blob = await store(self._carrier, self.ask, payload, timeout)
+            job = replace(job, payload=body, blob=blob)
+            call = await self._client.requester.call(self, job, timeout)
         call.reading = reading
         return call
 

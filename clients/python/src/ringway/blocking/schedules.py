@@ -66,7 +66,7 @@ class Scheduled:
             "ringway-on-failure": getattr(on_failure, "name", on_failure),
         }
         if isinstance(payload, LimitedCall):
-            named = {name: value or payload.headers.get(name) for name, value in named.items()}
+            named = {**payload.headers, **{name: it for name, it in named.items() if it}}
         given = arguments.pairs(headers, "headers")
         given += arguments.pairs({k: v for k, v in named.items() if v is not None}, "headers")
         rule: dict[str, object] = {

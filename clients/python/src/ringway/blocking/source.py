@@ -162,6 +162,7 @@ class Source:
         drain: Seconds | str = 30,
         stop: Stop | None = None,
         idle: Seconds | str | None = None,
+        move_sessions: bool = False,
     ) -> None:
         """Calls ``handle`` with a :class:`ringway.Job` for each message, ``concurrency`` at a time.
 
@@ -173,12 +174,13 @@ class Source:
         When the event ``stop`` is set, or without one at SIGTERM or SIGINT, no more jobs begin.
         This returns when the running ones have ended. After ``drain`` seconds they are cancelled.
         It also returns after ``idle`` seconds without a job, and raises if it has no queue then.
+        With ``move_sessions``, a session goes to another pool when this one is busy for a second.
         """
         # Most programs need neither the pool nor asyncio, which it imports.
         from ringway.blocking.working import Working
         from ringway.pool.settings import Settings
 
-        settings = Settings(concurrency, attempts, timeout, drain, stop, idle)
+        settings = Settings(concurrency, attempts, timeout, drain, stop, idle, move_sessions)
         Working(self, self._carrier.pinned(), handle, settings).run()
 
     def subscribe(

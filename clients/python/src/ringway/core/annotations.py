@@ -2,8 +2,8 @@
 
 The result of a workflow's step is plain JSON, since the workflow and steps in other languages read
 it. Other producers can name the types of their values, so their jobs get only models of pydantic
-and a ``FailedJob``. Annotations check nothing: a value that is no JSON form of its type stays as it
-is. Only a model validates its fields.
+and a ``FailedJob``. A pool refuses a job whose argument does not fit its class, or has a field that
+the class lacks. Other annotations check nothing.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
 from functools import cached_property
-from time import monotonic
 from types import UnionType
 from typing import Any, get_args, get_origin
 
@@ -24,13 +23,12 @@ from ringway.core import models, scalars, typed
 from ringway.core.failures import FailedJob
 from ringway.core.flows import SUFFIX
 from ringway.core.hints import behind_alias, of_fields, of_parameters, substituted
-from ringway.core.job import REPLY_TO, CannotRun, Job, RatherElsewhere
+from ringway.core.job import REPLY_TO, CannotRun, Job
 
 Path = tuple[str | int, ...]
 _JSON = (str, int, float, bool, type(None), list, dict)
 _SEQUENCES = (list, tuple, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 _MAPPINGS = (dict, abc.Mapping, abc.MutableMapping)
-_ACCEPTED_SECONDS, _ACCEPTED_MAX = 600, 1024
 
 
 def is_step(job: Job) -> bool:
@@ -43,8 +41,6 @@ class Annotations:
 
     def __init__(self, function: Callable[..., Any], name: str) -> None:
         self._function, self._name = function, name
-        self._accepted_until: dict[str, float] = {}
-        """What steps have lost in each pool. Their task is meant to read only a part."""
 
     def apply(self, job: Job, args: list[Any], kwargs: dict[str, Any], skip: int = 0) -> None:
         """Converts the arguments of a job in place. ``skip`` further ones come before them."""
@@ -65,19 +61,11 @@ class Annotations:
             for part, key in filter(None, many if is_many else [given]):
                 try:
                     holders[part][key] = conversion.of(holders[part][key], hint, (part, key))
+                    if conversion.losses:
+                        raise ValueError(conversion.losses[0])
                 except (ValueError, RecursionError) as error:
                     why = f"wrong arguments for the task {self._name}: {name}: {error}"
                     raise CannotRun(why) from None
-        if conversion.losses:
-            self._prefer_newer_pool(job, conversion.losses)
-
-    def _prefer_newer_pool(self, job: Job, losses: list[str]) -> None:
-        if not job.may_be_offered:
-            kept = self._accepted_until if len(self._accepted_until) < _ACCEPTED_MAX else {}
-            self._accepted_until = kept | dict.fromkeys(losses, monotonic() + _ACCEPTED_SECONDS)
-        for loss in losses:
-            if self._accepted_until.get(loss, 0) < monotonic():
-                raise RatherElsewhere(f"in this version, {loss}")
 
     @cached_property
     def _evaluated(self) -> tuple[inspect.Signature, dict[str, Any]]:
@@ -92,7 +80,7 @@ class _Conversion:
     def __init__(self, job: Job) -> None:
         self._payload = job.payload
         self.losses: list[str] = []
-        """What the types of a step lack of its argument, as if they were of an older version."""
+        """What the types lack of an argument, as if they were of an older version."""
         self._is_step = is_step(job)
 
     def of(self, value: Any, hint: Any, path: Path, keeps_tuples: bool = False) -> Any:
@@ -117,7 +105,7 @@ class _Conversion:
             }
         if models.is_model(kind):
             model = models.read(kind, value)
-            if self._is_step and (loss := models.lacks_field(model, value)):
+            if loss := models.lacks_field(model, value):
                 self.losses.append(loss)
             return model
         if kind is str and self._is_step and len(path) == 2 and type(value) in (int, float, bool):

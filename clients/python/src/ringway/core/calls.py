@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ringway.core import typed
-from ringway.core.job import CannotRun, Job, RatherElsewhere, Reject
+from ringway.core.job import CannotRun, Reject
 from ringway.errors import Fate, InvalidArgument
 
 _FIELDS = {"task": str, "args": list, "kwargs": dict, "types": dict}
@@ -25,10 +25,10 @@ _SUPPORTED = (
 
 
 class LimitedCall(str):
-    """The payload of a task with a time limit or a handler. A schedule gives its jobs these."""
+    """The payload of a task with a time limit, a handler or headers, for a schedule."""
 
     __slots__ = ("headers",)
-    headers: dict[str, str]
+    headers: Mapping[str, Any]
 
 
 def write_call(task: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
@@ -49,10 +49,10 @@ def write_call(task: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str
     return _dump({name: it for name, it in call.items() if it}, f"the call of {task}")
 
 
-def read_call(payload: bytes, job: Job | None = None) -> tuple[str, list[Any], dict[str, Any]]:
+def read_call(payload: bytes) -> tuple[str, list[Any], dict[str, Any]]:
     """The name and the arguments in a payload. :class:`Reject` if it is no call."""
     call = parse_call(payload)
-    return call["task"], *arguments_of(call, job)
+    return call["task"], *arguments_of(call)
 
 
 def parse_call(payload: bytes) -> dict[str, Any]:
@@ -80,12 +80,9 @@ def task_in(payload: bytes) -> str | None:
         return None
 
 
-def arguments_of(call: dict[str, Any], job: Job | None = None) -> tuple[list[Any], dict[str, Any]]:
-    """The arguments of a parsed call, with their types. :class:`Reject` if these do not fit.
-
-    If a dataclass lacks one of their fields, the ``job`` goes to a pool that has it. There is none
-    if that field was removed, and then it runs here.
-    """
+def arguments_of(call: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+    """The arguments of a parsed call, with their types. :class:`CannotRun` if these do not fit, or
+    if a class of this process lacks one of their fields."""
     arguments = {"args": call.get("args", []), "kwargs": call.get("kwargs", {})}
     if types := call.get("types"):
         unknown_fields: list[str] = []
@@ -93,10 +90,10 @@ def arguments_of(call: dict[str, Any], job: Job | None = None) -> tuple[list[Any
             if not all(path.startswith(("/args/", "/kwargs/")) for path in types):
                 raise ValueError('the paths in "types" begin with /args/ or /kwargs/')
             typed.read(arguments, types, unknown_fields)
+            if unknown_fields:
+                raise ValueError(f"this version has no field {unknown_fields[0]}")
         except ValueError as error:
             raise CannotRun(f"wrong arguments for the task {call['task']}: {error}") from None
-        if unknown_fields and job and job.may_be_offered:
-            raise RatherElsewhere(f"this version has no field {unknown_fields[0]}")
     return arguments["args"], arguments["kwargs"]
 
 

@@ -24,6 +24,11 @@ class Deadline:
         self._end = monotonic() + seconds
         self._is_default = timeout is None
 
+    @property
+    def is_default(self) -> bool:
+        """Whether the program has given no timeout."""
+        return self._is_default
+
     def end(self, wait: float) -> float:
         """The monotonic time at which :meth:`left` runs out for a request that begins now."""
         return max(self._end, monotonic()) + wait if wait and self._is_default else self._end

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from base64 import b64decode
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -18,6 +17,7 @@ ATTEMPTS = "ringway-attempts"
 TIMEOUT = "ringway-timeout"
 ON_FAILURE = "ringway-on-failure"
 REPLY_TO = "ringway-reply-to"
+PROGRESS_BYTES_MAX = 65_536
 
 
 class Terms(NamedTuple):
@@ -41,11 +41,6 @@ class CannotRun(Reject):
     The job goes to another pool, and has used no attempt. If all pools refuse it, it fails with
     this error, and unlike after a plain :class:`Reject` its retries apply.
     """
-
-
-class RatherElsewhere(CannotRun):
-    """Offers a job that :attr:`Job.may_be_offered` to the other pools. If none takes it, it does
-    not fail, and returns to this pool."""
 
 
 class Retry(Exception):
@@ -92,6 +87,7 @@ class Job:
         "deliveries_max",
         "error_text",
         "payload",
+        "retry_delay",
         "timed_out",
     )
 
@@ -108,6 +104,8 @@ class Job:
         """If the function sets this, an exception from that delivery on makes a dead letter."""
         self.error_text = ""
         """If the function sets this, it is the job's error in place of its exception's text."""
+        self.retry_delay: float | None = None
+        """If the function sets this, the job runs again so many seconds after its exception."""
         self.timed_out = False
         """Whether :meth:`Queue.work` has failed it at its time limit, and ignores its result."""
         text = fields.get("payload")
@@ -157,6 +155,12 @@ class Job:
         return text_of(self.headers.get(SESSION))
 
     @property
+    def continues_session(self) -> bool:
+        """Whether this process has done the previous job of the session. Only then is the state
+        current that it has kept of the session."""
+        return "continues_session" in self._fields
+
+    @property
     def id(self) -> str | None:
         """The id that its producer or a queue that tracks jobs has given it."""
         return text_of(self.headers.get(ID))
@@ -169,17 +173,12 @@ class Job:
     @property
     def has_own_limit(self) -> bool:
         """Whether the message has a limit of attempts, which replaces those of task and pool."""
-        return self._has_header(ATTEMPTS)
+        return self.has_header(ATTEMPTS)
 
     @property
     def has_caller(self) -> bool:
         """Whether its result goes to a call or a workflow, which may be of any language."""
-        return self._has_header(REPLY_TO)
-
-    @property
-    def may_be_offered(self) -> bool:
-        """Whether its pool can offer it to other pools, and has not done that in vain already."""
-        return not self._fields.get("unwanted", "RINGWAY_OFFERS_JOBS" not in os.environ)
+        return self.has_header(REPLY_TO)
 
     @property
     def cancelled(self) -> bool:
@@ -193,9 +192,16 @@ class Job:
         """Sends a message to the caller of the job, before the result. Any thread may call it."""
         if not isinstance(message, bytes | str | bytearray | memoryview):
             raise TypeError(f"the progress is a {type(message).__name__}: give bytes or a text")
+        if not isinstance(message, str):
+            message = bytes(message)
+        elif len(message) > PROGRESS_BYTES_MAX // 4:
+            message = message.encode(errors="surrogateescape")
+        if len(message) > PROGRESS_BYTES_MAX:
+            raise Reject(f"the progress has {len(message):,} bytes: send it in parts of 64 KiB")
         self._tell(self._fields["job"], message)
 
-    def _has_header(self, name: str) -> bool:
+    def has_header(self, name: str) -> bool:
+        """Whether the message has this header, without decoding any."""
         return any(name in self._fields.get(it, ()) for it in ("headers", "headers_base64"))
 
 

@@ -13,6 +13,8 @@ PARTS = "ringway-parts"
 """The header of a request that accepts an answer in several parts."""
 PART = "ringway-part"
 """The header of a part that is not the result, or not the end of it."""
+ATTEMPT = "ringway-attempt"
+"""The header of a part that is not from the first attempt."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +24,8 @@ class Part:
     payload: bytes
     is_result: bool
     """Whether this is the result, which comes last."""
+    attempt: int = 1
+    """The attempt of the job that has sent it. A further one sends its progress anew."""
 
 
 class Parts:
@@ -33,14 +37,16 @@ class Parts:
     def __init__(self, has_progress: bool) -> None:
         self.end: Part | Exception | None = None
         """The result or the error."""
-        self._has_progress = has_progress
+        self.has_progress = has_progress
         self._progress: deque[Part] = deque()
         self._pieces: list[bytes] = []
         self._seen: set[tuple[int, bytes | None]] = set()
         self._waiters: deque[Waiter] = deque()
 
-    def add(self, message: Delivered, kind: bytes | None) -> None:
-        """Adds a message whose header ``ringway-part`` is ``kind``, unless it has come before."""
+    def add(self, message: Delivered, headers: dict[str, bytes]) -> None:
+        """Adds a message with these headers, unless it has come before."""
+        kind, number = headers.get(PART), headers.get(ATTEMPT, b"")[:10]
+        attempt = int(number) if number.isdigit() else 1
         if self.end is not None or (message.sequence, kind) in self._seen:
             return
         self._seen.add((message.sequence, kind))
@@ -49,14 +55,14 @@ class Parts:
             sentence = "the worker has put an answer of over 64 KiB: it has to use reply()"
             self.end = TooLarge(sentence, Fate.UNKNOWN)
         elif kind is None:
-            self.end = Part(b"".join([*self._pieces, payload]), True)
+            self.end = Part(b"".join([*self._pieces, payload]), True, attempt)
             self._pieces.clear()
         elif kind == b"more":
             self._pieces.append(payload)
         elif kind == b"failed":
             self.end = JobFailed(payload.decode(errors="replace") or "its worker gave no reason")
-        elif kind == b"progress" and self._has_progress:
-            self._progress.append(Part(payload, False))
+        elif kind == b"progress" and self.has_progress:
+            self._progress.append(Part(payload, False, attempt))
         self._serve()
 
     def interrupt(self) -> None:

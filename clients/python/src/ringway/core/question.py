@@ -8,7 +8,7 @@ from math import inf
 from time import monotonic
 from typing import Any
 
-from ringway.core import requests
+from ringway.core import arguments, requests
 from ringway.core.deadline import Deadline
 from ringway.core.options import Options
 from ringway.core.parts import Parts
@@ -19,14 +19,17 @@ from ringway.core.ticket import Timer
 
 STALE_SECONDS = 0.005
 """A put that is sent this long after it was made gets a new time to live."""
+TTL_SECONDS_MAX = 365 * 86_400
+"""That of a call without a deadline. The server looks for abandoned calls among expiring jobs."""
 
 
 class Question:
     """``put`` stores the job in the queue with the id ``queue``. The job needs a deduplication id
-    of its own."""
+    of its own. Its answer goes to the reply queue ``reply_to``, with the correlation ``key``."""
 
     def __init__(
         self,
+        reply_to: str,
         key: bytes,
         queue: int,
         job: NewMessage,
@@ -35,19 +38,21 @@ class Question:
         options: Options,
     ) -> None:
         self.key, self.queue, self.deadline, self.parts = key, queue, deadline, parts
+        self.id = None if job.id is None else arguments.label(job.id, "id")
+        self._reply_to = reply_to
         self.may_be_held = options.when_full == "hold"
         """Whether the queue lets a put wait for room. The time to live only starts after that."""
         self.timer: Timer | None = None
         self.may_be_stored = False
         self.placed: Placed | None = None
-        self.is_given_up = False
+        self.is_withdrawn = False
         self._remembered_seconds = options.dedup_ids
         self._forgotten = inf
         """From when on the queue may not know the job of an earlier attempt."""
         self.put = requests.put(queue, [_record(job, deadline)])
         body = partial(_body, self.put.body, monotonic(), queue, job, deadline)
         self.put.renew = lambda _: body()
-        self.put.unclaimed = self.removal if self.may_be_held else None
+        self.put.unclaimed = (lambda _: self.withdrawal()) if self.may_be_held else None
 
     def done(self) -> bool:
         """Whether it has its result or its error."""
@@ -61,10 +66,10 @@ class Question:
         self.put.repeat_for = self._forgotten - now
         return now < self._forgotten
 
-    def removal(self, placed: Placed) -> Request[Any] | None:
-        """The request that removes a job whose caller has given up. A running job stays."""
-        is_late = self.is_given_up and placed.runs
-        return requests.remove(self.queue, placed.sequence) if is_late else None
+    def withdrawal(self) -> Request[Any]:
+        """The request that keeps the job from beginning, even if its put is still on its way."""
+        call = {"reply_to": self._reply_to, "correlation": self.key.decode(), "id": self.id}
+        return requests.control(self.queue, "withdraw", call)
 
 
 def _body(first: bytes, made: float, queue: int, job: NewMessage, deadline: Deadline) -> bytes:
@@ -73,5 +78,4 @@ def _body(first: bytes, made: float, queue: int, job: NewMessage, deadline: Dead
 
 
 def _record(job: NewMessage, deadline: Deadline) -> bytes:
-    seconds = deadline.left()
-    return replace(job, ttl=None if seconds == inf else seconds + 0.001).record()
+    return replace(job, ttl=min(deadline.left() + 0.001, TTL_SECONDS_MAX)).record()

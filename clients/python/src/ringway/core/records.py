@@ -193,7 +193,7 @@ class Record:
         return [*ids, first[:_FORMER_DEDUP_ID_BYTES]] if first else ids
 
     def add_trailer(self, trailer: bytes) -> None:
-        """Adds the headers of a message of SQS that were too long for its record."""
+        """Adds the headers of a message of SQS, or of a step, that were too long for its record."""
         self.headers = [pair for pair in self.headers if pair[0] != _TRAILER]
         fields, self.trailer = Fields(trailer), 0
 
@@ -204,7 +204,7 @@ class Record:
         with suppress(ProtocolBroken, ValueError):
             while True:
                 name, _, _, value = piece().decode(), piece(), fields.piece(1), piece()
-                if not name.startswith("ringway-"):
+                if name.startswith("ringway-result-") or not name.startswith("ringway-"):
                     self.headers.append((name, value))
 
     @property

@@ -166,7 +166,7 @@ class Attempt:
     def _begin(self) -> None:
         job, history = self._job, self._history
         # The task may change its arguments, so it gets a copy of those that the result keeps.
-        arguments = arguments_of(parse_call(job.payload), job)
+        arguments = arguments_of(parse_call(job.payload))
         annotations = _annotations(self._task.func, history.task)
         annotations.apply(job, *arguments, skip=self._task.takes_context)
         errors = self._recall() if job.deliveries > 1 else []

@@ -21,6 +21,7 @@ from django.tasks.signals import task_enqueued
 
 from ringway.blocking import connect
 from ringway.commits import put_after_commit
+from ringway.core import traces
 from ringway.core.calls import arguments_of, parse_call, write_call
 from ringway.core.control import JobDetails
 from ringway.core.job import ATTEMPTS, TASK, Job, Reject
@@ -118,7 +119,7 @@ class RingwayBackend(BaseTaskBackend):
             attempts = str(self.attempts_of(task))
             headers = {TASK: task.module_path, ATTEMPTS: attempts, HEADER: history.text()}
             attributes = {
-                "headers": headers | getattr(task.func, HEADERS, {}),
+                "headers": traces.headers() | headers | getattr(task.func, HEADERS, {}),
                 "priority": bisect_right(PRIORITY_STEPS, task.priority),
                 "at": task.run_after,
             }

@@ -16,7 +16,6 @@ from typing import Any, NamedTuple
 from ringway.core import requests
 from ringway.core.deadline import Deadline
 from ringway.core.lease import Lease
-from ringway.core.records import PAYLOAD_BYTES_MAX
 from ringway.core.replies import Delivery, Description
 from ringway.core.routing import any_part, partition_of_id
 from ringway.core.subscription import Subscription
@@ -35,7 +34,7 @@ from ringway.errors import (
     is_outage,
 )
 from ringway.pool import settings as limits
-from ringway.pool.channel import Channel, log, wake
+from ringway.pool.channel import Channel, wake
 from ringway.pool.outcomes import Outcome
 from ringway.pool.places import Places
 from ringway.pool.runner import Runner, Tell
@@ -257,9 +256,9 @@ class Pool:
     # The way of a job
 
     def _accept(self, queue: int, delivery: Delivery) -> None:
-        now = monotonic()
+        now, continues = monotonic(), delivery.seconds == limits.CONTINUING_LEASE_SECONDS
         for index, delivered in enumerate(delivery.messages):
-            claim = Claim(queue, delivery.lease, index, self._generation, now)
+            claim = Claim(queue, delivery.lease, index, self._generation, now, continues)
             claim.may_be_lost = now - self._alive > limits.FROZEN_SECONDS
             if self.channel.is_closed:
                 self.channel.engine.start(claim.give_back(), REQUEST_SECONDS, Callback())
@@ -284,7 +283,6 @@ class Pool:
             return self._forget(run)
         if outcome := self._settler.take_kept((run.identity, run.checksum)):
             return self._conclude(run, outcome)
-        run.is_unwanted = self._settler.take_unwanted(run.identity)
         if self._apps:
             self._name_handlers(run.claim)
         if not run.record.blob:
@@ -354,7 +352,7 @@ class Pool:
         if not self._may_begin(run) or not (is_late or self._needs_consent(run)):
             return self._may_begin(run)
         claim = run.claim
-        request = claim.begin(self._settings.concurrency, run.terms.attempts, late=is_late)
+        request = claim.begin(self._settings, run.terms.attempts, late=is_late)
         try:
             claim.is_announced = await self.channel.ask(request, REQUEST_SECONDS) == "noted"
         except Unsupported:
@@ -388,7 +386,7 @@ class Pool:
 
     def _tell_progress(self, run: Run, message: bytes | str) -> None:
         """Any thread may call this."""
-        self._tell(self._send_progress, run, result_bytes(message)[:PAYLOAD_BYTES_MAX])
+        self._tell(self._send_progress, run, result_bytes(message))
 
     def _send_progress(self, run: Run, text: bytes) -> None:
         if run.stage is not Stage.RUNNING:
@@ -422,7 +420,7 @@ class Pool:
 
     def _abandon(self, run: Run, text: str) -> None:
         """Fails a job at once. Its handler may continue."""
-        log.warning("%r has failed: %s", run.job, text)
+        run.log_failure(text)
         self._overdue.add(run)
         self._changed(True)
         self._conclude(run, Outcome("failed", text.encode()))
@@ -531,7 +529,7 @@ class Pool:
             claim, is_long = run.claim, now - run.began >= limits.REPORT_SECONDS / 4
             if run.stage is Stage.RUNNING and is_long and not claim.is_announced:
                 claim.is_announced = True
-                begin = claim.begin(self._settings.concurrency, run.terms.attempts, running=True)
+                begin = claim.begin(self._settings, run.terms.attempts, running=True)
                 self.channel.send(begin, REQUEST_SECONDS)
             if self._is_attached(run) and now - claim.renewed >= limits.POOL_RENEW_SECONDS:
                 claim.renewed = now

@@ -16,7 +16,7 @@ from ringway.core.requests import Request
 from ringway.core.routing import partition_of_id
 from ringway.core.ticket import Timer
 from ringway.pool.channel import Channel
-from ringway.pool.outcomes import Outcome
+from ringway.pool.outcomes import Outcome, log_failure
 from ringway.pool.settings import REQUEST_SECONDS, Settings
 
 CANCELLED = "it was cancelled"
@@ -50,14 +50,17 @@ class Claim:
     generation: int
     """How many subscriptions of the pool had ended before it arrived."""
     renewed: float
+    continues: bool
+    """Whether this pool has done the previous job of its session, if it has one."""
     is_announced: bool = False
     """Whether the server knows that the job has begun."""
     may_be_lost: bool = False
     """Whether the pool was silent for so long that another one may have the job by now."""
 
-    def begin(self, workers: int, attempts: int, **fields: bool) -> Request[str]:
+    def begin(self, settings: Settings, attempts: int, **fields: bool) -> Request[str]:
         """Tells the server that the job begins or runs."""
-        terms = {"workers": workers, "attempts_max": attempts}
+        terms = {"workers": settings.concurrency, "attempts_max": attempts}
+        terms |= {"moves_sessions": True} if settings.move_sessions else {}
         return self._control("begin", index=self.index, **terms, **fields)
 
     def refuse(self) -> Request[str]:
@@ -97,8 +100,6 @@ class Run:
         self.key = self.record.key or self._headers.get(SESSION)
         self.has_caller = REPLY_TO in self._headers
         self.has_own_limit = ATTEMPTS in self._headers
-        self.is_unwanted = False
-        """Whether the handler has offered it to the other pools in vain."""
         self.terms = Terms()
         """Those of its task or its pool. The attempts are 0 if the job has a limit of its own."""
         self.place: int | None = None
@@ -140,9 +141,10 @@ class Run:
             "sequence": self.identity[1],
             "deliveries": self.deliveries,
             "payload": "",
-            "unwanted": self.is_unwanted,
             "headers_base64": {name: b64encode(value) for name, value in record.headers},
         }
+        if self.claim.continues and self._headers.get(SESSION):
+            fields["continues_session"] = True
         if record.key is not None:
             fields["key_base64"] = b64encode(record.key)
         self.job = Job(fields, lambda _, text: progress(self, text), self._is_stopped)
@@ -153,6 +155,10 @@ class Run:
             0 if self.has_own_limit else terms.attempts or settings.attempts,
             _number(self._headers.get(TIMEOUT)) / 1000 or terms.timeout or settings.timeout,
         )
+
+    def log_failure(self, text: str) -> None:
+        """Logs a failure that its handler has not raised."""
+        log_failure(self.identity[1], self.record.id, self.deliveries, text)
 
     def release(self) -> None:
         """Breaks the cycle with its job, so that the payload is freed at once."""

@@ -14,6 +14,8 @@ from ringway.errors import InvalidArgument
 POOL_LEASE_SECONDS, OLD_POOL_LEASE_SECONDS = 43_199.997, 43_199.999
 """This lease time tells the server that a subscription is that of a pool whose jobs share a
 process, and which shows that it is alive. A server before version 6 knows only the second."""
+CONTINUING_LEASE_SECONDS = 43_199
+"""A delivery reports this lease if its jobs continue their sessions in this pool."""
 FROZEN_SECONDS = 4
 """After so long without an answered sign of life, the server may have given a pool up."""
 POOL_RENEW_SECONDS = 3600
@@ -68,6 +70,7 @@ class Settings:
         drain: Seconds | str,
         stop: Stop | None,
         idle: Seconds | str | None,
+        move_sessions: bool = False,
     ) -> None:
         if stop is not None and not hasattr(stop, "is_set"):
             raise InvalidArgument(f"stop is {stop!r}: pass an Event of threading or asyncio")
@@ -76,4 +79,5 @@ class Settings:
         self.timeout = arguments.seconds(timeout, "timeout")
         self.drain = arguments.forever(drain, "drain")
         self.stop = stop
+        self.move_sessions = arguments.switch(move_sessions, "move_sessions")
         self.idle = inf if idle is None else arguments.forever(idle, "idle")

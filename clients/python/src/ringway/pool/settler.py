@@ -41,7 +41,6 @@ class Settler:
         self._kept: dict[JobKey, tuple[Outcome, float]] = {}
         """Oldest first, with the time at which each is dropped."""
         self._kept_bytes = 0
-        self._unwanted: set[Identity] = set()
 
     def offer(self, run: Run) -> None:
         """Adds the outcome of a run to the next :meth:`flush`."""
@@ -56,7 +55,7 @@ class Settler:
             claim, outcome = run.claim, run.outcome
             if outcome.kind == "done" and not outcome.text and not run.has_caller:
                 acks.setdefault((claim.queue, claim.lease), []).append((run, claim))
-            elif outcome.kind in ("refused", "offered"):
+            elif outcome.kind == "refused":
                 self._channel.spawn(self._refuse(run, claim))
             else:
                 request = outcome.request(claim.queue, claim.lease, claim.index, run.terms.attempts)
@@ -71,12 +70,6 @@ class Settler:
         self._kept_bytes -= len(kept[0].text) + len(kept[0].traceback)
         return kept[0]
 
-    def take_unwanted(self, identity: Identity) -> bool:
-        """Whether no other pool has taken this job when it was offered."""
-        if is_unwanted := identity in self._unwanted:
-            self._unwanted.remove(identity)
-        return is_unwanted
-
     def trim(self) -> None:
         """Drops the oldest outcomes. A request whose reply was lost may have settled their jobs."""
         while self._kept:
@@ -88,20 +81,15 @@ class Settler:
 
     async def _refuse(self, run: Run, claim: Claim) -> None:
         """Passes a job on to the other pools. It fails if there are none, or the server is old."""
-        what = "cannot run a job" if run.outcome.kind == "refused" else "offers a job to others"
-        self._channel.complain(what, run.outcome.text.decode())
+        self._channel.complain("cannot run a job", run.outcome.text.decode())
         try:
             is_last = await self._channel.ask(claim.refuse(), inf) == "last"
         except (Unsupported, InvalidOption):
             is_last = True
         except RingwayError as error:
             return self._failed([(run, claim)], error)
-        if is_last and run.outcome.kind == "offered":
-            if len(self._unwanted) >= KEPT_MAX:  # a job that is forgotten is only offered again
-                self._unwanted.clear()
-            self._unwanted.add(run.identity)
-            self._send(claim.give_back(), [(run, claim)])
-        elif is_last:
+        if is_last:
+            run.log_failure(run.outcome.text.decode())
             run.outcome.kind = "failed"
             self.offer(run)
         else:

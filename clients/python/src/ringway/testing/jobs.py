@@ -19,6 +19,7 @@ def job(
     tenant: Label | None = None,
     key: Text | None = None,
     session: Text | None = None,
+    continues_session: bool = False,
     headers: Mapping[str, Text] | None = None,
     deliveries: int = 1,
     sequence: int = 0,
@@ -34,6 +35,7 @@ def job(
         "deliveries": deliveries,
         "sequence": sequence,
         "headers_base64": {name: b64encode(value) for name, value in pairs},
+        **({"continues_session": True} if continues_session else {}),
         **encoded("payload", payload),
         **({} if key is None else encoded("key", arguments.text(key, "key"))),
     }

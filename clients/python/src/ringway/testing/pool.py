@@ -7,8 +7,8 @@ import json
 import os
 import sys
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timezone
 from functools import partial
 from math import inf
@@ -21,8 +21,9 @@ from ringway.core.arguments import Label, Seconds
 from ringway.core.calls import read_call, read_result
 from ringway.core.control import JobDetails, read_job
 from ringway.core.deadline import Timeout
-from ringway.core.job import ON_FAILURE, TASK, CannotRun, Postpone, Reject, Retry
-from ringway.core.options import Options
+from ringway.core.job import ATTEMPTS, ON_FAILURE, SESSION, TASK, CannotRun, Postpone, Reject, Retry
+from ringway.core.options import Options, values_of
+from ringway.core.parts import Part
 from ringway.core.records import MESSAGE_BYTES_MAX, Record
 from ringway.errors import DeadlineExceeded, Fate, RingwayError, TooLarge
 from ringway.putting import NewJob
@@ -79,6 +80,10 @@ class Pool:
         )
         self._queues: dict[str, Queue] = {}
         self._origins: dict[Entry, tuple[Tasks, Put]] = {}
+        self._parts: dict[Entry, list[Part]] = {}
+        """The progress and the result of each job with a caller."""
+        self._sessions: set[tuple[str, bytes]] = set()
+        """The sessions whose last job was done, with the names of their queues."""
         self._skipped_seconds = 0.0
         self._substitute = partial(_Outlet, self)
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -208,6 +213,12 @@ class Pool:
     ) -> None:
         app, put = self._origins[entry]
         queue.begin(entry)
+        session, parts = (app.name, entry.headers.get(SESSION, b"")), self._parts.get(entry, [])
+
+        def report(message: Any) -> None:
+            entry.report(message)
+            parts.append(Part(arguments.payload(message), False, entry.attempts))
+
         delivery = job(
             entry.message.payload,
             id=entry.id,
@@ -216,9 +227,11 @@ class Pool:
             headers=entry.headers,
             deliveries=entry.attempts,
             sequence=entry.sequence or 0,
-            progress=entry.report,
+            continues_session=session in self._sessions,
+            progress=report,
             cancelled=lambda: entry.state == "cancelling",
         )
+        self._sessions.discard(session)
         token = hooks.finisher.set(self._finish)
         self._awaited_attempts += in_loop
         try:
@@ -235,6 +248,10 @@ class Pool:
                 return queue.postpone(entry, error.delay, self._tick())
             put.exceptions.append(raised)
             delay = error.delay if isinstance(error, Retry) else None
+            delay = delivery.retry_delay if delay is None else delay
+            is_chosen = self._options_of(app).deliveries_max != Options().deliveries_max
+            may_retry = is_chosen or isinstance(error, Retry) or ATTEMPTS in entry.headers
+            delay = inf if entry in self._parts and delay is None and not may_retry else delay
             delay = inf if isinstance(error, Reject) and not isinstance(error, CannotRun) else delay
             text = delivery.error_text or summary(error)
             queue.fail(entry, text, delay, delivery.deliveries_max, self._tick())
@@ -242,9 +259,16 @@ class Pool:
                 self._call_handler(entry, text)
         else:
             queue.complete(entry, text, self._tick())
+            parts.append(Part(text.encode(), True, entry.attempts))
+            self._sessions.update([session] if session[1] else [])
         finally:
             self._awaited_attempts -= in_loop
             hooks.finisher.reset(token)
+
+    def _options_of(self, app: Tasks) -> Options:
+        given = values_of(app.options)
+        known = given.keys() & {"deliveries_max", "backoff", "backoff_max"}
+        return replace(self._options, **{name: given[name] for name in known})
 
     def _finish(self, awaitable: Any) -> Any:
         """Uses one loop, as a worker does, in another thread, since the test may have a loop."""
@@ -269,7 +293,7 @@ class _Outlet:
     def __init__(self, pool: Pool, app: Tasks) -> None:
         self.name, self._pool, self.app = app.name, pool, app
         if app.name not in pool._queues:
-            pool._queues[app.name] = Queue(pool._options, app.track_ms / 1000)
+            pool._queues[app.name] = Queue(pool._options_of(app), app.track_ms / 1000)
         self._queue = pool._queues[app.name]
 
     def queue(self) -> NoReturn:
@@ -302,6 +326,11 @@ class _Outlet:
 
     def put_many(self, jobs: Sequence[NewJob]) -> list[bool]:
         return [self.put(job) for job in jobs]
+
+    def call(self, job: NewJob, timeout: Timeout) -> _Call:
+        self.put(job)
+        parts = self._pool._parts.setdefault(self._queue.find(job.id), [])
+        return _Call(_Handle(self, job.id), parts, timeout)
 
     def job(self, id: Label) -> JobHandle[Any]:
         return _Handle(self, id)
@@ -350,3 +379,21 @@ class _Handle(JobHandle[Any]):
             why = f", after {job.errors[-1].error}" if job.errors else ""
             raise DeadlineExceeded(f"{self!r} is still {job.state}{why}", Fate.UNKNOWN)
         return job
+
+
+class _Call:
+    """A call whose parts come when its job has ended."""
+
+    def __init__(self, job: _Handle, parts: list[Part], timeout: Any) -> None:
+        self._job, self._parts, self._timeout = job, parts, timeout
+
+    def __iter__(self) -> Iterator[Part]:
+        return self._after(self._job.wait(self._timeout))
+
+    async def parts_in_loop(self) -> Iterator[Part]:
+        return self._after(await self._job.wait_in_loop(self._timeout))
+
+    def _after(self, job: JobDetails) -> Iterator[Part]:
+        yield from self._parts
+        if job.state != "done":
+            self._job.result()

@@ -13,7 +13,7 @@ from math import inf
 from typing import Any
 
 from ringway.core import arguments
-from ringway.core.job import ATTEMPTS, TASK
+from ringway.core.job import ATTEMPTS, SESSION, TASK
 from ringway.core.options import Options
 from ringway.core.records import PAYLOAD_BYTES_MAX, NewMessage
 from ringway.errors import Conflict, NoSuchJob
@@ -53,8 +53,9 @@ class Entry:
 
     @property
     def key(self) -> bytes | None:
-        """The key of its message."""
-        return None if self.message.key is None else arguments.text(self.message.key, "key")
+        """The key of its message. A session orders its jobs in the same way."""
+        key = self.message.key
+        return self.headers.get(SESSION) if key is None else arguments.text(key, "key")
 
     @property
     def priority(self) -> int:

@@ -49,7 +49,7 @@ def import_once(pool: socket.socket, program: Program) -> Worker | None:
 
     descriptors, inherited = hazards.descriptors(), heritage.Heritage()
     try:
-        with inherited.watching(), hazards.exit_handlers(program) as handlers:
+        with hazards.exit_handlers(program) as handlers:
             handle = program.load()
     except BaseException as error:
         pool.sendall(answers.complaint(error).encode())

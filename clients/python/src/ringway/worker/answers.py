@@ -10,11 +10,13 @@ from json.encoder import encode_basestring_ascii as quote
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 
-from ringway.core.job import CannotRun, Postpone, RatherElsewhere, Reject, Retry
+from ringway.core.job import CannotRun, Postpone, Reject, Retry
 from ringway.worker import streams
 
 TEXT_CHARACTERS_MAX = 8_000
 """The length of an error or a traceback. As JSON, it fits into one packet."""
+ANY_DELIVERIES = 0xFFFF_FFFF
+"""An error with this limit asks for a retry, which a call gets only then."""
 PACKAGE = os.path.dirname(os.path.dirname(__file__))
 OWN_FRAMES = (
     *(os.path.join(PACKAGE, folder, "") for folder in ("worker", "pool", "django")),
@@ -63,21 +65,24 @@ def result_bytes(value: Any) -> bytes:
     raise Reject(f"the function returned a {type(value).__name__}: return bytes, a text or None")
 
 
-def failure(error: BaseException, /, **more: object) -> str:
-    """The fields for an exception of the function, which is also logged, and further ones."""
+def failure(error: BaseException, delay: float | None = None, /, **more: object) -> str:
+    """The fields for an exception of the function, which is also logged, and further ones.
+    ``delay`` is the pause before the next attempt, unless the exception has one."""
     told = explain(error)
     whole = "".join(told.format())
     if (single := inner(error)) is not error:
         error, told = single, explain(single)
     text = summary(error)
-    fields: dict[str, Any] = {}
+    fields: dict[str, Any] = {} if delay is None else {"retry": delay}
     if isinstance(error, Reject | Retry | Postpone):
         streams.log(f"{type(error).__name__}: {text}\n")
         retry = False if isinstance(error, Reject) else getattr(error, "delay", None)
         if isinstance(error, CannotRun):
-            fields["retry"] = "rather_" * isinstance(error, RatherElsewhere) + "elsewhere"
+            fields["retry"] = "elsewhere"
         elif retry is not None:
             fields["retry"] = retry
+        else:
+            fields["deliveries_max"] = ANY_DELIVERIES
     else:
         streams.log(whole)
     fields["error"] = text

@@ -145,7 +145,7 @@ class Worker:
                     self._answer(number, answers.failure(error, **more))
                     raise SystemExit(1) from None
                 raise
-            answer = answers.failure(error, **more)
+            answer = answers.failure(error, job.retry_delay, **more)
             if self._pool_is_current and signals.has_interrupted(error):
                 answer += ',"interrupted":true'
         if self._is_child:  # of os.fork(), which has returned from the function as well

@@ -64,7 +64,7 @@ fn a_call_brings_the_progress_and_the_result_of_a_job() {
         end.expect("the job is done");
         let part = |payload: &'static str, is_progress| {
             let payload = payload.into();
-            CallPart { payload, is_progress }
+            CallPart { payload, is_progress, attempt: 1 }
         };
         assert_eq!(parts, [part("half", true), part("re", false), part("sult", false)]);
 
@@ -119,7 +119,7 @@ fn what_a_worker_finishes_reaches_the_caller() {
         };
         let ((parts, end), request) = join(call(&mut caller), worker).await;
         end.expect("the job is done");
-        assert_eq!(parts[0], CallPart { payload: "half".into(), is_progress: true });
+        assert_eq!(parts[0], CallPart { payload: "half".into(), is_progress: true, attempt: 1 });
         assert!(parts[1..].iter().flat_map(|part| &part.payload).eq(&result));
         for _ in 0..2 {
             let late = queues.finish(request.clone()).await.expect_err("its lease has ended");

@@ -47,6 +47,7 @@ impl Store {
         let Wait { queue, group, origin, .. } = self.waits[wait];
         let group = usize::from(group);
         self.presume_begun(index);
+        self.note_lost_consumer(queue, now);
         let is_pool = self.subscriptions[index].is_pool;
         if is_pool && matches!(end(now), End::Lost(_)) {
             // If only the connection is lost, the pool can still report the outcome.

@@ -8,7 +8,7 @@
 //!
 //! [`Store::send_dead_letters`] makes the dead letter of every message that is still in its queue.
 
-use ringway_protocol::record::{REPEATS, REPLY_TO};
+use ringway_protocol::record::{CAUGHT, REPEATS, REPLY_TO};
 use ringway_protocol::request::{DEFAULT_GROUP_NAME, Put};
 use ringway_protocol::{FullPolicy, QueueId, QueueOptions, Record, Records, Rejection, record};
 use ringway_workflows::{SUFFIX, names_step};
@@ -16,6 +16,7 @@ use ringway_workflows::{SUFFIX, names_step};
 use super::returning::REFUSED_MS;
 use crate::clock::{Now, deadline_ns};
 use crate::log::dead_letter::{DeadLetter, LastError, Reason};
+use crate::log::journal::CONTENTS_FORMAT;
 use crate::log::notices::{Condemned, Notice};
 use crate::log::piece::Piece;
 use crate::operations::settle::failures::Failure;
@@ -76,6 +77,11 @@ impl Store {
                 continue;
             }
             self.note_failure(holder, &message, Failure::Died(reason));
+            if reason != Reason::Expired && self.is_caught(holder, &message) {
+                self.end_without_letter(holder, &message, now);
+                piece = rest;
+                continue;
+            }
             match self.send_told(holder, &message, reason, now) {
                 Err(_) => self.keep_pending(holder, message, reason, claimed, now),
                 Ok(()) if reason == Reason::Expired => {
@@ -135,12 +141,42 @@ impl Store {
         if one.losses > 0 && !has_error {
             self.note_lost_step(holder, one, now);
         }
-        self.callers.told.remove(&key);
+        self.end_without_letter(holder, one, now);
+        false
+    }
+
+    /// Returns true for a step whose failure its workflow handles. Its record must be in memory.
+    fn is_caught(&self, holder: GroupSlot, one: &Piece) -> bool {
+        let queue = self.catalog.at(holder.slot);
+        let record = || record::first(self.segments[one.segment].record(one.offset));
+        queue.has_headers
+            && queue.answers(holder.group)
+            && record().is_some_and(|(step, _)| is_step_with(&step, CAUGHT))
+    }
+
+    /// Ends a failed step that no operator has to look at, in all groups.
+    fn end_without_letter(&mut self, holder: GroupSlot, one: &Piece, now: Now) {
+        let id = self.catalog.at(holder.slot).id;
+        self.callers.told.remove(&(id, holder.group, one.sequence));
         self.catalog.at_mut(holder.slot).groups.at_mut(holder.group).counters.removed += 1;
         self.end(holder, one, true, Ending::Repeated);
-        // The other groups get the next attempt.
-        self.remove_where_waiting(key.0, one.sequence, now);
-        false
+        self.remove_where_waiting(id, one.sequence, now);
+    }
+
+    /// Tells the workflow of a message, if it is a step, that its dead letter has this sequence.
+    fn report_letter(&mut self, holder: GroupSlot, one: &Piece, sequence: u64) {
+        let queue = self.catalog.at(holder.slot);
+        if queue.has_headers
+            && queue.answers(holder.group)
+            && self.segments.changes.journal.allows(CONTENTS_FORMAT)
+            && let Some(letters) = queue.dead_letters
+            && let Some(caller) =
+                Caller::in_queue(&self.segments.traits_of(one), queue.name.as_str())
+            && let Some(posting) = caller.letter(letters, sequence)
+        {
+            let letter = ringway_workflows::Stored { queue: letters, sequence };
+            self.segments.notices.push(Notice::Letter(posting, letter));
+        }
     }
 
     /// Puts a copy of a message into the dead-letter queue for each of these groups: all copies or
@@ -184,6 +220,9 @@ impl Store {
             for (group, sequence) in groups.iter().zip(first..) {
                 let letter = Letter { sequence, died_ms };
                 queue.report_death(&mut self.segments, *group, message, (reason, error), letter);
+            }
+            for (group, sequence) in groups.iter().copied().zip(first..) {
+                self.report_letter(GroupSlot { slot, group }, message, sequence);
             }
             self.on_died(slot, now);
         });
@@ -356,8 +395,12 @@ impl Store {
 }
 
 /// Returns true for a step that its workflow sends again if this message fails.
-pub(super) fn has_next_attempt(step: &ringway_protocol::Record<'_>) -> bool {
-    step.header(REPEATS).is_some()
+pub(super) fn has_next_attempt(step: &Record<'_>) -> bool {
+    is_step_with(step, REPEATS)
+}
+
+fn is_step_with(step: &Record<'_>, header: &str) -> bool {
+    step.header(header).is_some()
         && step.header(REPLY_TO).is_some_and(|to| to.ends_with(SUFFIX.as_bytes()))
         && names_step(step)
 }

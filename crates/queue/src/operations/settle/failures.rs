@@ -83,7 +83,7 @@ impl Store {
         let segment = &self.segments[one.segment];
         let is_loaded = segment.has_record(one.sequence);
         let whole = is_loaded.then(|| record::first(segment.record(one.offset))).flatten();
-        let failed = whole.map_or_else(|| self.segments.traits_of(one), |it| it.0);
+        let failed = whole.map_or_else(|| self.segments.traits_of(one), |it| it.0.as_sent());
         if failure == Failure::Died(Reason::Expired) && super::dying::has_next_attempt(&failed) {
             return;
         }

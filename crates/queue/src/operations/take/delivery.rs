@@ -13,6 +13,7 @@ use crate::log::piece::Piece;
 use crate::log::segments::Segments;
 use crate::log::timers::Timer;
 use crate::state::ending::Ending;
+use crate::state::groups::GroupSlot;
 use crate::state::leases::{Consumer, Leases, Terms};
 use crate::state::queue::Queue;
 use crate::state::quota::Uses;
@@ -30,8 +31,34 @@ impl Store {
     }
 
     /// Delivers messages that were taken out of the group's ready messages: the piece `only` if it
-    /// is given, and otherwise the selection.
+    /// is given, and otherwise the selection without abandoned calls.
+    #[inline]
     pub(crate) fn hand_out(
+        &mut self,
+        take: &Take,
+        group: usize,
+        only: Option<Piece>,
+        consumer: Consumer,
+        now: Now,
+        taken: &mut Taken,
+    ) -> Result<(), Rejection> {
+        // A single run has neither sessions nor times to live.
+        if only.is_none() {
+            let holder = GroupSlot { slot: take.queue.slot() as u32, group };
+            if self.end_abandoned_calls(holder, now) && self.selection.count == 0 {
+                return Ok(());
+            }
+            if self.sessions.has_homes() {
+                for at in 0..self.selection.pieces.len() {
+                    self.interrupt_sessions(holder, self.selection.pieces[at], true);
+                }
+            }
+        }
+        self.hand_out_unchecked(take, group, only, consumer, now, taken)
+    }
+
+    /// Like [`Store::hand_out`], if the caller has looked at calls and sessions itself.
+    pub(crate) fn hand_out_unchecked(
         &mut self,
         take: &Take,
         group: usize,

@@ -6,6 +6,7 @@ use super::{Case, State};
 /// The length of the result of the call `long`, which is sent in several parts.
 const LONG_BYTES: usize = 150_000;
 const FAN: &str = r#"join(["part(@ a)","part(@ b)","part(@ c)"])"#;
+const ABANDONED: &str = "was disconnected for too long";
 const TIMEOUT: &str = "longer than 500ms";
 
 struct Expected {
@@ -26,6 +27,10 @@ fn expected(case: &Case<'_>) -> Option<Expected> {
         "plain" => (Done, "plain(@)", &[("plain", 1)], None),
         "long" => (Done, "long(@)", &[("long", 1)], None),
         "session" => (Done, "session(@)", &[("session", 1)], None),
+        "counted" => (Done, "counted(@)", &[("counted", 1)], None),
+        "stream" => (Done, "stream(@)", &[("stream", 1)], None),
+        "saga" if case.has_state(Cancelled) => (Cancelled, "", &[("ship", 1), ("refund", 1)], None),
+        "saga" => (Done, "ship(@)", &[("ship", 1)], None),
         "stumbling" => (Done, "stumbling(@)", &[("stumbling", 1)], None),
         "fan" => (Done, FAN, &[("split", 1), ("part", 1), ("join", 1)], None),
         "parent" => {
@@ -71,7 +76,8 @@ pub fn judge(case: &Case<'_>, causes: &Causes<'_>) -> Vec<String> {
     if !(died && case.has_state(State::Failed)) {
         found.extend(judge_outcome(case, &expected, causes));
     }
-    if !died {
+    let is_abandoned = case.ending.is_some_and(|(_, ending)| ending.text.contains(ABANDONED));
+    if !died && !is_abandoned {
         found.extend(judge_dead_letters(case, &expected));
     }
     let sentence = |(word, what)| format!("{word}: {} ({}) {what}", case.name, case.kind);
@@ -92,6 +98,7 @@ fn judge_outcome(
     let bytes = if case.kind == "long" { LONG_BYTES } else { expected.text.len() };
     let word = match state {
         State::Disconnected if causes.lost_connection(case) => return None,
+        State::Failed if text.contains(ABANDONED) && causes.lost_attempt(case) => return None,
         State::Disconnected | State::Missing => {
             return Some((silence, format!("has no outcome: {text:?}")));
         }

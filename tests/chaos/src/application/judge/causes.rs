@@ -22,6 +22,8 @@ pub struct Causes<'l> {
     /// The faults that can explain something, with their ends.
     blows: Vec<(&'l Blow, u64)>,
     drains: Vec<(&'l Blow, u64)>,
+    /// The other faults that can delay the report of a result.
+    delays: Vec<(&'l Blow, u64)>,
     cases: &'l [Case<'l>],
 }
 
@@ -36,7 +38,9 @@ impl<'l> Causes<'l> {
                 || matches!(blow.fault, Fault::KillPool | Fault::FreezePool | Fault::KillWorker)
         };
         let drains = blows.clone().filter(|(blow, _)| blow.fault == Fault::DrainPool).collect();
-        Self { blows: blows.filter(is_cause).collect(), drains, cases }
+        let delays = [Fault::StopServer, Fault::StopPool, Fault::StopWorker, Fault::PauseWorkflows];
+        let delays = blows.clone().filter(|(blow, _)| delays.contains(&blow.fault)).collect();
+        Self { blows: blows.filter(is_cause).collect(), drains, delays, cases }
     }
 
     /// Returns the fault because of which the job of `first` ran again in `second`.
@@ -85,6 +89,13 @@ impl<'l> Causes<'l> {
     /// Returns true if a fault may have ended an attempt of a job of this case.
     pub fn lost_attempt(&self, case: &Case<'_>) -> bool {
         self.unplanned(case.asked_us, case.ended_us()).next().is_some()
+    }
+
+    /// Returns true if nothing but planned stops and deploys has happened between two times.
+    pub fn had_only_planned(&self, from_us: u64, until_us: u64) -> bool {
+        let overlaps =
+            |(blow, ended_us): &(&Blow, u64)| blow.since_us <= until_us && from_us <= *ended_us;
+        self.unplanned(from_us, until_us).next().is_none() && !self.delays.iter().any(overlaps)
     }
 
     /// Returns true if a pool may have been away while this case was open.

@@ -1,6 +1,7 @@
 //! Judges the ledger of a round. No rule depends on how fast the host is.
 //!
-//! `cases` has the rules for outcomes, `runs` those for runs of jobs, `control` those of job
+//! `cases` has the rules for outcomes, `runs` those for runs of jobs, `state` those for cached
+//! sessions, streams and sagas, `control` those of job
 //! control, and `causes` says which faults explain an exception. Each violation begins with one of
 //! these words:
 //!
@@ -16,6 +17,9 @@
 //! | `Wasted` | a job lost an attempt to an old worker, although a new one was there |
 //! | `Overlap` | a job ran twice at the same time in one pool |
 //! | `Order` | a job of a session began before the previous one had ended |
+//! | `Stale` | a worker continued a session from an old copy of its state |
+//! | `Garbled` | the parts of a stream are incomplete or out of order |
+//! | `Refunded` | a step that was in time counted as timed out |
 //! | `Excess` | a queue or a tenant exceeded its rate or its concurrency |
 //! | `Left` | messages stayed in the queues after all cases had ended |
 
@@ -23,6 +27,7 @@ mod cases;
 mod causes;
 mod control;
 mod runs;
+mod state;
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -92,6 +97,7 @@ pub fn judge(lines: &[Line]) -> Outcome {
         violations.extend(found);
     }
     violations.extend(runs::judge_sessions(&cases, &causes));
+    violations.extend(state::judge(lines, &cases, &causes));
     violations.extend(control::judge(lines, &cases, &causes));
     for line in lines {
         if let Entry::Left { user, messages } = &line.entry {
@@ -153,6 +159,8 @@ fn gather(lines: &[Line]) -> Vec<Case<'_>> {
             }
             Entry::Mourned { case } => cases.entry(case).or_default().is_mourned = true,
             Entry::Ready
+            | Entry::Counted { .. }
+            | Entry::Streamed { .. }
             | Entry::Fired { .. }
             | Entry::Ticked { .. }
             | Entry::Left { .. }
