@@ -53,6 +53,24 @@ func TestACallGetsProgressAndErrors(t *testing.T) {
 	contains(t, failed.Reason, "the result cannot be stored")
 }
 
+func TestASlowCallerLosesNoProgress(t *testing.T) {
+	ctx, sent := begin(t), make(chan struct{})
+	q := declare(ctx, t)
+	work(ctx, t, q, 1, func(ctx context.Context, job *ringway.Job) (err error) {
+		defer close(sent)
+		for range 1000 {
+			err = errors.Join(err, job.Progress(ctx, []byte("part")))
+		}
+		return err
+	})
+	count := 0
+	must(q.CallWithParts(ctx, nil, func(it ringway.Part) {
+		<-sent
+		count += it.Attempt
+	}))(t)
+	equal(t, count, 1000)
+}
+
 func TestACallEndsWithItsDeadlineAndItsJobExpires(t *testing.T) {
 	ctx := begin(t)
 	q := declare(ctx, t, ringway.QueueDeliveriesMax(0))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 import pytest
 from pools import PATIENCE
@@ -112,18 +111,17 @@ def test_a_move_leaves_the_starts_that_would_be_dropped(
         flow.start(id="known")
         if is_paused:
             starts.pause("takes")
-        for payload, key in zip("abcde", ["one", "one", "one", "other", "known"], strict=True):
-            source.put(payload, key=key)
-        source.put("f", id="known")
-        source.put("g", key="other", id="own")
+        starts.put("a", id="one")
+        for payload, id in zip("bcd", ["one", "other", "known"], strict=True):
+            source.put(payload, id=id)
+        source.put("e", key="known")
         with pytest.raises(ringway.MoveIncomplete) as incomplete:
             source.move(starts)
-        assert incomplete.value.moved[:2] == (3, 4)
-        assert [it.payload for it in source.take(10)] == [b"b", b"e", b"f"], "c waits behind b"
+        assert incomplete.value.moved[:2] == (2, 2)
+        assert [it.payload for it in source.take(10)] == [b"b", b"d"]
         starts.resume()
         until(lambda: starts.stat()["messages"] == 0)
-        payloads = [flow.run(id).state().payload for id in ["one", "other", "own"]]
-        assert payloads == [b"a", b"d", b"g"]
+        assert [flow.run(id).state().payload for id in ["one", "other"]] == [b"a", b"c"]
 
 
 def test_a_repeat_within_a_batch_of_starts_is_a_duplicate(address: str, name: str) -> None:
@@ -131,22 +129,19 @@ def test_a_repeat_within_a_batch_of_starts_is_a_duplicate(address: str, name: st
         (flow := client.flow(name)).define("[a]\nsignal = true")
         starts = client.open(f"{name}.flow")
         with pytest.raises(ringway.Conflict):
-            starts.put_many(ringway.NewMessage(payload, key="one") for payload in "abc")
-        placed = starts.put_many(ringway.NewMessage(payload, key="one") for payload in "aaa")
+            starts.put_many(ringway.NewMessage(payload, id="one") for payload in "abc")
+        placed = starts.put_many(ringway.NewMessage(payload, id="one") for payload in "aaa")
         assert (placed.duplicate, starts.stat()["duplicates"]) == (False, 2)
         until(lambda: starts.stat()["messages"] == 0)
         assert flow.run("one").state().payload == b"a"
 
 
-@pytest.mark.parametrize("names", [("id", "id"), ("id", "key"), ("key", "id"), ("key", "key")])
-def test_a_dead_letter_stays_if_a_workflow_would_drop_it(
-    address: str, name: str, names: tuple[str, str]
-) -> None:
+def test_a_dead_letter_stays_if_a_workflow_would_drop_it(address: str, name: str) -> None:
     with ringway.connect(address) as client:
         (flow := client.flow(name)).define("[a]\nsignal = true")
         source, starts = client.declare(name), client.open(f"{name}.flow")
-        for payload, field, id in zip("abc", [*names, "id"], ["one", "one", "other"], strict=True):
-            source.put(payload, **dict[str, Any]({field: id}))
+        for payload, id in zip("abc", ["one", "one", "other"], strict=True):
+            source.put(payload, id=id)
             source.take()[0].reject()
         letters = client.open(f"{name}.dead")
         assert letters.move(starts, allow_partial=True).refused == 1

@@ -63,19 +63,25 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
 def test_a_user_who_may_only_put_has_only_its_own_jobs(users: Users, name: str) -> None:
     boss = users.boss.declare(name, track="1h")
     ann, bob = users.ann.open(name), users.bob.open(name)
-    call = ann.call("x", timeout=PATIENCE)
+    call = ann.call("x", timeout=PATIENCE, id="asked")
     take(boss).reply("for ann only")
     assert call.result() == b"for ann only"
     ann.put(id="later", delay=3600)
     bob.put(id="own")
-    for job in map(bob.job, ["@0", "later"]):
+    for job in map(bob.job, ["asked", "later"]):
         for request in (job.details, job.result, job.cancel, job.retry):
             with pytest.raises(ringway.NoSuchJob):
                 request()
     assert [job.id for job in bob.jobs()] == ["own"]
-    assert [job.id for job in ann.jobs()] == ["later", "@0"]
-    assert {job.id: job.owner for job in boss.jobs()} == {"@0": "ann", "later": "ann", "own": "bob"}
-    assert ann.job("@0").result(PATIENCE) == boss.job("@0").result(PATIENCE) == b"for ann only"
+    assert [job.id for job in ann.jobs()] == ["later", "asked"]
+    assert {job.id: job.owner for job in boss.jobs()} == {
+        "asked": "ann",
+        "later": "ann",
+        "own": "bob",
+    }
+    assert (
+        ann.job("asked").result(PATIENCE) == boss.job("asked").result(PATIENCE) == b"for ann only"
+    )
     assert ann.job("later").retry() == "waiting"
     assert ann.job("later").cancel() == boss.job("own").cancel() == "cancelled"
 

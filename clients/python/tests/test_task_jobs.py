@@ -13,7 +13,7 @@ from datetime import date, datetime, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar  # noqa: F401
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -117,10 +117,10 @@ def received(annotation: str, argument: str, reply_to: str = "order.flow") -> An
         ("list[Customer]", '[{"since": "2026-03-01", "creditLimit": "9.90"}]', [CUSTOMER]),
         ("str", "1.10", "1.10"),
         ("Crate[date]", '{"items": ["2026-03-01"]}', Crate([DAY])),
-        # Annotations check nothing.
+        ("Size | Literal['any']", '"any"', "any"),
+        # These annotations check nothing.
         ("date", '"tomorrow"', "tomorrow"),
         ("Decimal", "true", True),
-        ("Order", "[]", []),
         ("int", '"7"', "7"),
         ("Fraction", '"1/2"', "1/2"),
     ],
@@ -339,24 +339,25 @@ def test_a_field_of_a_dataclass_finds_the_version_that_has_it(
         calls = [pool.queue.call(payload, timeout=PATIENCE) for _ in range(8)]
         return {json.loads(call.result()) for call in calls}
 
-    assert versions(new) == {"old"}, "no version has the field, so it was removed"
+    assert "has no field Mail.dry_run" in pool.refusals(new)[0]
     with running(app.work):
         assert versions(new) == {"new"}
         assert versions(new.replace("dry_run", "removed")) == {"old"}
-        assert versions(new.replace("dry_run", "older")) <= {"old", "new"}
     app.close()
 
 
 @pytest.mark.parametrize(
     ("annotation", "argument"),
-    [("Mail", '{"to": "a", "cc": "b"}'), ("list[Patch]", '[{"cc": "b"}]'), ("Size | None", "9")],
+    [
+        ("Mail", '{"to": "a", "cc": "b"}'),
+        ("list[Patch]", '[{"cc": "b"}]'),
+        ("Size | None", "9"),
+        ("Order", "[]"),
+    ],
 )
-def test_a_step_prefers_a_version_that_loses_nothing(
-    annotation: str, argument: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("RINGWAY_OFFERS_JOBS", "1")
+def test_a_step_is_refused_if_it_would_lose_a_part(annotation: str, argument: str) -> None:
     assert received("Patch | NewPatch", '{"dry_run": true}').dry_run
-    with pytest.raises(ringway.CannotRun, match="in this version"):
+    with pytest.raises(ringway.CannotRun, match=r"has no field cc|is no (Size|Order)"):
         received(annotation, argument)
 
 

@@ -40,6 +40,8 @@ def test_a_wait_within_the_transaction_raises(project: Project) -> None:
         for ask in (job.result, job.state, job.cancel, app.job("again").wait):
             with pytest.raises(ringway.NoSuchJob, match="when its transaction commits"):
                 ask()
+        with pytest.raises(ringway.InvalidArgument, match="call the task after the commit"):
+            plain.call()
         assert other.state() == "waiting"
     assert job.state() == "waiting"
 

@@ -211,7 +211,7 @@ fn items_and_results_pass_unchanged() {
 }
 
 #[test]
-fn a_step_gets_all_short_results_or_fails() {
+fn results_without_room_in_the_record_follow_the_payload() {
     let parts =
         ["a", "b", "c", "d", "e"].map(|name| format!("[{name}]\nqueue = 'part'\n")).concat();
     let run = |more: &str, bytes: [usize; 5]| {
@@ -222,13 +222,15 @@ fn a_step_gets_all_short_results_or_fails() {
         let headers = plane.jobs.pop_front().into_iter().flat_map(|job| job.headers).skip(2);
         let names = headers.map(|(name, value)| match name.strip_prefix("ringway-result-") {
             Some(step) => step.to_owned(),
+            None if name == "sqs:trailer" => "trailer".to_owned(),
             None => format!("{name}: {value}"),
         });
         plane.show("1").stuck.unwrap_or_else(|| names.collect::<Vec<_>>().join(" "))
     };
-    assert_eq!(run("", [750; 5]), "a b c d e");
-    assert_eq!(run("", [999, 2_000, 0, 60_000, 1]), "a c e ringway-omitted: b,d");
-    assert!(run("", [900; 5]).starts_with("join: the results of the steps before it do not fit"));
+    assert_eq!(run("", [400; 5]), "a b c d e");
+    assert_eq!(run("", [999, 2_000, 0, 60_000, 1]), "a c e trailer");
+    assert_eq!(run("", [900; 5]), "a b c trailer");
+    assert_eq!(run("input = 'b'", [0, 2_000, 0, 0, 0]), "a c d e ringway-omitted: b");
     assert_eq!(run("results = ['b', 'e']", [900; 5]), "b e");
 }
 

@@ -119,7 +119,7 @@ class _Conversion:
 
     def _of_union(self, value: Any, hints: tuple[Any, ...], path: Path, keeps_tuples: bool) -> Any:
         """The first type that fits without a loss, unless the value has one of the types."""
-        if type(value) in map(behind_alias, hints):
+        if any(_has_type(value, behind_alias(hint)) for hint in hints):
             return value
         errors: list[ValueError] = []
         earlier, results = self.losses, []
@@ -171,10 +171,12 @@ class _Conversion:
             return key
         hint = behind_alias(hint)
         is_enum = isinstance(hint, type) and issubclass(hint, Enum)
-        converted = self.of(key, hint, ())
+        known, converted = len(self.losses), self.of(key, hint, ())
         if converted is key and type(key) is str and (is_enum or hint in (int, float, bool)):
             with suppress(ValueError):
-                converted = self.of(json.loads(key), hint, ())
+                number = json.loads(key)
+                del self.losses[known:]
+                converted = self.of(number, hint, ())
                 return converted if isinstance(converted, hint) else key
         return converted
 
@@ -191,6 +193,12 @@ class _Conversion:
     @cached_property
     def _exact(self) -> Any:
         return json.loads(self._payload, parse_float=str)
+
+
+def _has_type(value: Any, hint: Any) -> bool:
+    """Whether a JSON value is of a type as it is."""
+    is_listed = get_origin(hint) is typing.Literal and value in get_args(hint)
+    return hint is type(value) or is_listed or (hint is float and type(value) is int)
 
 
 def _is_plain(hint: Any) -> bool:

@@ -32,7 +32,7 @@ from ringway.testing.jobs import job
 from ringway.testing.queue import FINISHED, Entry, Queue
 from ringway.testing.threads import Interrupts, at_once, in_thread, outside_of_loop, serving_queries
 from ringway.testing.transactions import Commits, committing
-from ringway.worker.answers import inner, summary
+from ringway.worker.answers import inner, result_bytes, summary
 from ringway.worker.databases import DJANGO
 
 RUNS_MAX = 100_000
@@ -217,7 +217,7 @@ class Pool:
 
         def report(message: Any) -> None:
             entry.report(message)
-            parts.append(Part(arguments.payload(message), False, entry.attempts))
+            parts.append(Part(result_bytes(message), False, entry.attempts))
 
         delivery = job(
             entry.message.payload,
