@@ -34,7 +34,8 @@ func (j *callJob) put(ctx context.Context, payload []byte, options []PutOption) 
 	} else if m.asRecord().attribute(wire.TagTTL) == nil {
 		m.number(wire.TagTTL, millis(callTTL))
 	}
-	if j.id = m.asRecord().ID(); j.id == "" && j.found.Parts == 1 && !strings.HasSuffix(q.name, ".dead") {
+	j.id = m.asRecord().ID()
+	if j.id == "" && j.found.Parts == 1 && !strings.HasSuffix(q.name, ".dead") {
 		named := m
 		named.attributes = slices.Clip(m.attributes)
 		j.id, j.isGenerated = "call-"+randomName(), true
@@ -116,6 +117,11 @@ func (j *callJob) remove(ctx context.Context) error {
 		call := object{"reply_to": j.call.replyTo, "correlation": j.call.correlation}
 		if j.id != "" {
 			call["id"] = j.id
+		} else if j.isStored {
+			// Otherwise it would stay until its turn. This needs the permission to administer.
+			if removed, _ := j.removeMessage(ctx); removed {
+				return nil
+			}
 		}
 		return j.queue.control(ctx, "withdraw", call, nil)
 	}

@@ -125,8 +125,8 @@ const (
 	replyCredit    = 1024
 	// The bytes of a result, and of the progress that waits for its caller.
 	answerBytesMax = 64 << 20
-	// The time to live of a call without a deadline. The server looks for abandoned calls only among
-	// jobs that can expire.
+	// The time to live of a call without a deadline. The server looks for abandoned calls only
+	// among jobs that can expire.
 	callTTL = 365 * 24 * time.Hour
 )
 

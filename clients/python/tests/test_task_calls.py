@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import importlib
+import json
 import sys
 import time
 from collections.abc import Iterator
@@ -202,5 +203,7 @@ def test_progress_extends_only_the_default_timeout(shop: Any, address: str) -> N
     with ringway.connect(address, timeout=4) as client:
         queue = client.open(shop.app.name)
         assert queue.call(payload, headers=headers).result() == b"25"
+        whole = queue.call(payload)
+        assert len(json.loads(whole.result())) == 25
         with pytest.raises(ringway.DeadlineExceeded):
             queue.call(payload, headers=headers, timeout=2).result()

@@ -361,6 +361,21 @@ def test_a_step_is_refused_if_it_would_lose_a_part(annotation: str, argument: st
         received(annotation, argument)
 
 
+class Private(pydantic.BaseModel):
+    _note: int = 0
+
+
+def test_no_part_of_an_argument_is_dropped() -> None:
+    with pytest.raises(ringway.CannotRun, match="has no field limit"):
+        received("Customer", '{"since": "2026-03-01", "limit": "5"}', "replies")
+    task, private, mail = ringway.Tasks("shop").task(name="f")(lambda _: None), Private(), Mail("a")
+    task.payload(private)
+    private._note, vars(mail)["cc"] = 5, "b"
+    for value, why in (private, "private attribute"), (mail, "cc is no field"):
+        with pytest.raises(ringway.InvalidArgument, match=why):
+            task.payload(value)
+
+
 def test_a_dataclass_in_a_model_loses_no_field() -> None:
     task = ringway.Tasks("shop").task(name="f")(lambda _: None)
     newer = task.payload(Page[Mail](item=Mail("a"))).replace('"to"', '"cc": 1, "to"').encode()

@@ -73,7 +73,7 @@ pub fn begin(level: LevelFilter, format: Format) {
     log::set_boxed_logger(Box::new(limited)).expect("there is one logger");
 }
 
-/// Logs every line as text with its time, from the level `info` on unless `RUST_LOG` names another one.
+/// Logs every line as text with its time, from the level `info` on or that of `RUST_LOG`.
 pub fn begin_unlimited() {
     let mut builder = env_logger::Builder::new();
     builder.format(|out, record| {

@@ -59,7 +59,7 @@ impl Earlier {
             } else if step.lists_results {
                 let name = &source.name;
                 return Err(format!(
-                    "the results of '{name}' have more than 8 MiB: pass them with input = \"{name}\""
+                    "the results of '{name}' exceed 8 MiB: pass them with input = \"{name}\""
                 ));
             } else {
                 omitted.push(&*source.name);

@@ -111,7 +111,7 @@ impl Gate {
         if bytes.len() > FRAME_BYTES_MAX { Err(NO_ROOM) } else { Ok(Some(bytes)) }
     }
 
-    /// Returns the body of a declaration with a patch or of a withdrawal, if it names a reply queue.
+    /// Returns the body of a patched declaration or of a withdrawal, if it names a reply queue.
     fn place_in_control(&self, user: UserId, frame: Frame<'_>) -> Option<Vec<u8>> {
         key_of(frame).filter(|key| key == "declare" || key == "withdraw")?;
         let (id, json) = frame.body.split_at(8);

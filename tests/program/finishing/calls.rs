@@ -4,18 +4,6 @@ use ringway_client::SESSION;
 
 use super::*;
 
-/// Waits until a queue has delivered nothing but a message that is put now.
-fn assert_nothing_begins(client: &Client, name: &str) {
-    client.put(client.open(name).expect("found"), &["last"]).expect("put");
-    until("the others have ended", || {
-        let taken = take(client, name);
-        assert_eq!(text(&taken, None), "last");
-        let is_alone = figure(client, name, "messages") == 1;
-        let outcome = if is_alone { Outcome::Done(b"") } else { Outcome::NotBegun };
-        finish(client, &taken, outcome).is_ok() && is_alone
-    });
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_whose_future_is_dropped_does_not_begin() {
     let server = Server::start(&["--shards", "2"]);
@@ -53,7 +41,16 @@ fn the_calls_of_a_killed_program_do_not_begin_in_any_queue() {
     }
     // A caller has two seconds to connect again.
     std::thread::sleep(Duration::from_secs(4));
-    names.iter().for_each(|(name, _)| assert_nothing_begins(&client, name));
+    for (number, (name, spread)) in names.into_iter().enumerate() {
+        let queue = client.open(name).expect("found");
+        client.put(queue, &["last"]).expect("put");
+        // Takes of one message have a path of their own.
+        let options = TakeOptions { messages_max: 1 + number as u32 / 2, ..TakeOptions::default() };
+        let wait = spread.map_or(Duration::ZERO, |_| PATIENCE);
+        let taken = client.take(queue, &TakeOptions { wait, ..options }).expect("taken");
+        assert_eq!(taken.messages().map(|it| it.record.payload).collect::<Vec<_>>(), [b"last"]);
+        assert!(client.take(queue, &options).expect("taken").is_empty());
+    }
 }
 
 #[test]

@@ -41,8 +41,14 @@ fn only_an_empty_list_chooses_no_step() {
 fn a_step_has_a_dead_letter_only_while_an_operator_is_needed() {
     let server = Server::start(&["--shards", "2"]);
     let client = server.client();
-    for queue in STEPS {
-        let letters = || figure(&client, &format!("{queue}.dead"), "messages");
+    let names = ANSWERS.map(|name| (name, Some("graves")));
+    client.declare("graves", None).expect("made");
+    for (queue, graves) in STEPS.map(|name| (name, None)).into_iter().chain(names) {
+        let own = format!("{queue}.dead");
+        let letters = || figure(&client, graves.unwrap_or(&own), "messages");
+        if let Some(graves) = graves {
+            server.queue(&["declare", queue, "--dead-letters", graves]).well();
+        }
         let fail = || finish(&client, &take(&client, queue), failed("no street", Retry::Never));
         let order = defined(&client, queue, &saga(queue, ""));
         order.start("handled", b"").expect("started");

@@ -10,7 +10,8 @@ use crate::command::Server;
 
 #[test]
 fn a_worker_that_reads_no_job_is_logged_and_gets_jobs_when_it_reads() {
-    let script = r#"until [ -e go ]; do sleep 0.02; done; while read -r job; do echo '{"payload":""}'; done"#;
+    let script = r#"until [ -e go ]; do sleep 0.02; done
+        while read -r job; do echo '{"payload":""}'; done"#;
     let server = Server::start(&["--shards", "1"]);
     let (client, queue, pool) = shell(&server, 1, script);
     client.put(queue, &["job"]).expect("put");

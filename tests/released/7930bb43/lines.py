@@ -16,7 +16,7 @@ for line in sys.stdin:
     elif job["payload"] == "fail":
         say(job=job["job"], error="no such customer")
     elif job["payload"] == "nothing":
-        say()
+        say(job=job["job"])
     elif job["payload"] == "no number":
         say(payload="for the current job")
     elif job["payload"] == "describe":

@@ -70,7 +70,7 @@ assert listed["counts"]["done"] == 1
 assert (archived.key, archived.payload) == (b"4711", b"parcel for tea")
 assert {"ringway-workflow": b"order", "ringway-state": b"done"}.items() <= archived.headers.items()
 
-run("queue put order.flow milk --key by-put")
+run("queue put order.flow milk --id by-put")
 until(lambda: "by-put" in run("flow ls order"))
 assert client.flow("order").run("by-put").wait(PATIENCE).result == b"parcel for milk"
 

@@ -91,7 +91,8 @@ func TrailerHeaders(trailer []byte) iter.Seq2[string, []byte] {
 		}
 		for len(r.rest) > 0 {
 			name, _, _, value := string(field()), field(), r.U8(), field()
-			counts := !strings.HasPrefix(name, "ringway-") || strings.HasPrefix(name, "ringway-result-")
+			rest, isReserved := strings.CutPrefix(name, "ringway-")
+			counts := !isReserved || strings.HasPrefix(rest, "result-")
 			if r.short || counts && !yield(name, value) {
 				return
 			}

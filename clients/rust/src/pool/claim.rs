@@ -143,16 +143,6 @@ impl Claim {
         }
     }
 
-    /// The text with which a log names the job and its attempt.
-    pub(super) fn label(&self) -> String {
-        let (sequence, attempt) = (self.identity.sequence, self.attempt);
-        let record = self.lease.taken.record_at(self.lease.offset);
-        match record.id().map(String::from_utf8_lossy) {
-            Some(id) => format!("job {sequence} ({id:?}) in attempt {attempt}"),
-            None => format!("job {sequence} in attempt {attempt}"),
-        }
-    }
-
     /// Returns true if this job must not begin while `running` runs.
     pub fn must_follow(&self, running: &Self) -> bool {
         let content = |job: &Self| (job.identity.sequence, job.identity.checksum);

@@ -60,11 +60,6 @@ impl JobError {
     pub fn new(error: impl Into<String>) -> Self {
         Self { error: error.into(), ..Self::default() }
     }
-
-    fn log(&self, job: &str) {
-        let begin = &self.error[..self.error.floor_char_boundary(LOGGED_BYTES_MAX)];
-        log::warn!("{job} has failed: {begin:?}");
-    }
 }
 
 /// The reply to a request that has settled these messages under this lease.
@@ -76,11 +71,11 @@ struct Held {
     lease: Lease,
     /// `None` if an acknowledgement suffices.
     outcome: Option<Arc<Result<Vec<u8>, JobError>>>,
-    /// How the log names a refused job, which fails only if no other pool takes it.
-    refused: Option<String>,
+    attempt: u32,
     stage: Stage,
     since: Instant,
-    attempts: u32,
+    /// How often the server has refused it for now.
+    refusals: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -191,15 +186,15 @@ impl<J: 'static> Settler<J> {
             }
             _ => true,
         };
-        let mut refused = None;
-        match &outcome {
-            Err(error) if error.is_refused => refused = Some(job.label()),
-            Err(error) if !error.is_postponed && !job.is_cancelled => error.log(&job.label()),
-            _ => {}
+        if let Err(error) = &outcome
+            && !(error.is_refused || error.is_postponed || job.is_cancelled)
+        {
+            log_failure(job.identity, &job.lease, job.attempt, &error.error);
         }
         let outcome = has_news.then(|| Arc::new(outcome));
         let (lease, since) = (Lease { is_followed: None, ..job.lease }, Instant::now());
-        let held = Held { lease, outcome, refused, stage: Stage::Sent, since, attempts: 0 };
+        let held =
+            Held { lease, outcome, attempt: job.attempt, stage: Stage::Sent, since, refusals: 0 };
         self.held.insert(job.identity, held);
         match self.is_limited {
             true => self.unsent.push((job.identity, progress)),
@@ -307,15 +302,15 @@ impl<J: 'static> Settler<J> {
                     if is_permanent(error) && matches!(held.outcome.as_deref(), Some(Ok(_))) =>
                 {
                     let why = format!("the result cannot be stored: {error}");
-                    log::warn!("job {sequence} has failed: {why}");
+                    log_failure(identity, &held.lease, held.attempt, &why);
                     let error = JobError { retry: Retry::Never, ..JobError::new(why) };
                     held.outcome = Some(Arc::new(Err(error)));
                     self.send(identity, None);
                 }
                 Err(error) if !has_ended(error) => {
-                    let pause = PAUSE.saturating_mul(1 << held.attempts.min(8)).min(PAUSE_MAX);
+                    let pause = PAUSE.saturating_mul(1 << held.refusals.min(8)).min(PAUSE_MAX);
                     held.stage = Stage::Pausing(Instant::now() + pause);
-                    held.attempts += 1;
+                    held.refusals += 1;
                     self.complain(format_args!("the outcome of job {sequence} waits: {error}"));
                 }
                 _ if held.is_final() => {
@@ -347,7 +342,7 @@ impl<J: 'static> Settler<J> {
             bytes += held.bytes();
             let uses_credit = !held.lease.is_detached && now - held.since >= PAUSE;
             // An outcome whose reply is only late may have freed its credit already.
-            let may_replace = !self.is_limited || held.attempts > 0;
+            let may_replace = !self.is_limited || held.refusals > 0;
             slow += u32::from(uses_credit && may_replace && bytes <= HELD_BYTES_MAX);
         }
         due.sort_unstable_by_key(|identity| identity.sequence);
@@ -381,8 +376,8 @@ impl<J: 'static> Settler<J> {
         let Some(outcome) = held.outcome.clone() else {
             return self.acknowledge(identity, taken, range);
         };
-        let (client, news, refused) =
-            (self.client.clone(), self.news.clone(), held.refused.clone());
+        let (client, news) = (self.client.clone(), self.news.clone());
+        let (lease, attempt) = (held.lease.clone(), held.attempt);
         let progress = progress.map(|progress| progress.end(self.skips_progress.subscribe()));
         tokio::spawn(async move {
             if let Some(progress) = progress {
@@ -396,7 +391,7 @@ impl<J: 'static> Settler<J> {
                     return news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
                 }
             }
-            if let (Err(error), Some(job)) = (&*outcome, refused) {
+            if let Err(JobError { is_refused: true, error, .. }) = &*outcome {
                 // A server that cannot pass the job on lets it fail.
                 let reply = client.hub.refuse_job(&taken, range.first).await;
                 if let Some(reply) =
@@ -404,7 +399,7 @@ impl<J: 'static> Settler<J> {
                 {
                     return news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
                 }
-                error.log(&job);
+                log_failure(identity, &lease, attempt, error);
             }
             let outcome = match &*outcome {
                 Ok(result) => Outcome::Done(result),
@@ -439,6 +434,13 @@ impl<J: 'static> Settler<J> {
             log::warn!("{text}");
         }
     }
+}
+
+fn log_failure(Identity { sequence, .. }: Identity, lease: &Lease, attempt: u32, error: &str) {
+    let id = lease.taken.record_at(lease.offset).id().map(String::from_utf8_lossy);
+    let id = id.map(|id| format!(" ({id:?})")).unwrap_or_default();
+    let error = &error[..error.floor_char_boundary(LOGGED_BYTES_MAX)];
+    log::warn!("job {sequence}{id} in attempt {attempt} has failed: {error:?}");
 }
 
 /// Returns true if the server will never accept the result.

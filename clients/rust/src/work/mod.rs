@@ -190,7 +190,7 @@ impl Work {
     }
 
     /// Lets a session move to another pool after its job has waited a second for this one. The
-    /// handler then has to ask [`Running::continues_session`] before it uses state that it has kept.
+    /// handler then has to ask [`Running::continues_session`] before it uses cached state.
     pub fn move_sessions(self) -> Self {
         Self { moves_sessions: true, ..self }
     }

@@ -29,7 +29,7 @@ pub enum Notice {
     /// Asks a workflow whether it needs a step that has returned from the dead letters.
     Replayed(Posting, Condemned),
     /// Tells a workflow the dead letter of a step, and asks whether it needs that letter.
-    Letter(Posting, Stored),
+    DeadLetter(Posting, Stored),
     /// Tells all shards the mark of a caller that has left, or of a withdrawn call.
     Left(u64),
 }
@@ -37,9 +37,10 @@ pub enum Notice {
 impl Heap for Notice {
     fn heap_bytes(&self) -> usize {
         match self {
-            Self::Ended(it) | Self::Dying(it, _) | Self::Replayed(it, _) | Self::Letter(it, _) => {
-                it.queue.capacity() + it.records.heap_bytes()
-            }
+            Self::Ended(it)
+            | Self::Dying(it, _)
+            | Self::Replayed(it, _)
+            | Self::DeadLetter(it, _) => it.queue.capacity() + it.records.heap_bytes(),
             Self::Left(_) => 0,
         }
     }

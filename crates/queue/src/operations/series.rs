@@ -17,6 +17,7 @@ use crate::limits::{SERIES_BYTES_MAX, SERIES_RECORD_BYTES_MAX, SERIES_TAKES_MAX}
 use crate::log::changes::series::Counted;
 use crate::log::piece::{Budget, Piece};
 use crate::origin::Origin;
+use crate::state::groups::GroupSlot;
 use crate::state::leases::{Consumer, Lease, Leases, Terms};
 use crate::state::selection::Selection;
 use crate::store::Store;
@@ -110,6 +111,7 @@ impl Store {
         if !self.selection.expired.is_empty() {
             self.end_culled(slot, group, now);
         }
+        self.screen(GroupSlot { slot, group }, now);
         let Self { catalog, segments, selection: Selection { pieces, .. }, .. } = self;
         pieces.iter().flat_map(|it| segments[it.segment].slices(it)).for_each(prefetch_bytes);
         if !pieces.is_empty() {

@@ -28,6 +28,8 @@ const COLLECTIONS_MAX: usize = 16;
 
 /// Maximum number of messages with keys or times to live that one take examines.
 const SIFTED_PER_TAKE_MAX: u32 = 4_096;
+/// The same for abandoned calls, whose callers are told.
+const ABANDONED_PER_TAKE_MAX: u32 = 256;
 /// A run of expired messages without keys counts as this many examined messages, whatever its
 /// length.
 const EXPIRED_TOGETHER: u32 = 8;
@@ -268,15 +270,25 @@ impl Store {
         now: Now,
         taken: &mut Taken,
     ) -> Result<(), Rejection> {
-        if !self.selection.expired.is_empty() {
-            self.look_behind_expired(take, group, limits, now)?;
+        let (holder, mut abandoned) = (GroupSlot { slot: take.queue.slot() as u32, group }, 0);
+        loop {
+            if !self.selection.expired.is_empty() {
+                self.look_behind_expired(take, group, limits, now)?;
+            }
+            if self.selection.count == 0 {
+                // All ready messages have expired, have busy keys or have to be loaded.
+                taken.is_cold |= self.selection.is_cold;
+                return Ok(());
+            }
+            abandoned += self.selection.count;
+            if self.screen(holder, now) {
+                return self.hand_out_unchecked(take, group, None, consumer, now, taken);
+            } else if abandoned >= ABANDONED_PER_TAKE_MAX {
+                return Ok(());
+            }
+            let queue = self.catalog.at_mut(holder.slot);
+            queue.collect(group, &mut self.segments, limits, now, &mut self.selection);
         }
-        if self.selection.count == 0 {
-            // All ready messages have expired, have busy keys or have to be loaded.
-            taken.is_cold |= self.selection.is_cold;
-            return Ok(());
-        }
-        self.hand_out(take, group, None, consumer, now, taken)
     }
 
     /// Ends messages that a take found expired. If the take has no other messages, searches again

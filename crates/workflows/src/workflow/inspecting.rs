@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
 
+use ringway_protocol::QueueId;
+
 use super::{Recorder, Workflow};
 use crate::advance::{Now, Turn};
 use crate::definition::Step;
@@ -28,10 +30,17 @@ const URGED_MAX: usize = 32;
 /// Questions for one queue. The caller passes each answer to [`Workflow::found`].
 #[derive(Clone, Debug)]
 pub struct Inquiry {
-    /// The name of the queue.
+    /// The name of the queue. It is empty if the questions are about dead letters in one queue.
     pub queue: Rc<str>,
     /// The questions.
     pub questions: Vec<Question>,
+}
+
+impl Inquiry {
+    /// Returns the queue of the dead letters, if the questions are about such.
+    pub fn of_dead_letters(&self) -> Option<QueueId> {
+        Some(self.questions.first().filter(|_| self.queue.is_empty())?.message?.queue)
+    }
 }
 
 /// Asks what has become of an attempt.
@@ -68,7 +77,7 @@ type Questions = BTreeMap<Rc<str>, Vec<Question>>;
 impl Workflow {
     /// Returns the withdrawals that are due. `flow` is the name of the workflow's queue.
     pub fn take_withdrawals(&mut self, flow: &str, now: Now) -> Vec<Inquiry> {
-        let (mut questions, mut count) = (Questions::new(), 0);
+        let (mut questions, mut letters, mut count) = (Questions::new(), Questions::new(), 0);
         while let Some(id) = self.withdrawing.first().filter(|_| count < PART_MAX).cloned() {
             self.change(&id, now, &mut |_| (), |turn| {
                 for at in 0..turn.instance.withdrawals.len() {
@@ -76,13 +85,21 @@ impl Workflow {
                     let withdrawal = &mut turn.instance.withdrawals[at];
                     if !is_kept && !std::mem::replace(&mut withdrawal.is_asked, true) {
                         let attempt = (withdrawal.place, withdrawal.attempt, withdrawal.message);
-                        turn.ask((&id, flow), attempt, true, &mut questions);
+                        let into = if withdrawal.is_letter { &mut letters } else { &mut questions };
+                        turn.ask((&id, flow), attempt, true, into);
                         count += 1;
                     }
                 }
             });
         }
-        inquiries(questions)
+        // A dead letter may have moved to any queue.
+        let mut by_queue = BTreeMap::<_, Vec<_>>::new();
+        for question in letters.into_values().flatten() {
+            by_queue.entry(question.message.map(|it| it.queue)).or_default().push(question);
+        }
+        let letters =
+            by_queue.into_values().map(|questions| Inquiry { queue: "".into(), questions });
+        inquiries(questions).into_iter().chain(letters).collect()
     }
 
     /// Returns true if withdrawals are due.

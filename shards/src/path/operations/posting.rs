@@ -59,7 +59,8 @@ impl Runner<'_> {
                             runner.ask((shard, number), BY_NAME, body);
                         }
                         Forward::Inquire(_, inquiry) => {
-                            let shard = runner.performer.shard_named(&inquiry.queue);
+                            let asked = runner.performer.asked(inquiry);
+                            let shard = runner.performer.stores.partitions().shard_of(asked);
                             runner
                                 .ask((shard, number), INQUIRE, |out| encode_inquiry(inquiry, out));
                         }

@@ -237,7 +237,7 @@ impl Performer {
         for notice in notices {
             match notice {
                 Notice::Left(mark) => marks.extend(mark.to_le_bytes()),
-                Notice::Letter(posting, letter) => self.send(posting, Sender::Letter(letter)),
+                Notice::DeadLetter(posting, step) => self.send(posting, Sender::DeadStep(step)),
                 Notice::Ended(posting) => self.send(posting, Sender::Ended),
                 Notice::Dying(posting, message) => self.send(posting, Sender::DeadLetter(message)),
                 Notice::Replayed(posting, step) => self.send(posting, Sender::Replayed(step)),
@@ -298,13 +298,13 @@ impl Performer {
             Sender::Replayed(step) if outcome.is_ok() || is_refused => {
                 self.stores.of(step.0).note_offered(*step, !is_refused, self.now);
             }
-            Sender::Letter(letter) if is_unwanted => {
-                self.stores.of(letter.queue).remove_letter_of_step(*letter);
+            Sender::DeadStep(step) if is_unwanted => {
+                self.stores.of(step.queue).remove_letter_of_step(*step);
             }
             // The message waits, and its posting is repeated later.
             Sender::DeadLetter(_) | Sender::Replayed(_) => {}
             // A workflow also finds out by itself that its message is gone.
-            Sender::Ended | Sender::Pool | Sender::Letter(_) => {}
+            Sender::Ended | Sender::Pool | Sender::DeadStep(_) => {}
         }
     }
 
@@ -407,7 +407,7 @@ pub enum Sender {
     /// A step that has returned from the dead letters.
     Replayed(Condemned),
     /// The dead letter of a step.
-    Letter(Stored),
+    DeadStep(Stored),
     /// The job of a thread of this process. The job ends when the posting is stored.
     Lane(Ending),
     /// A worker pool. It needs no outcome, because its next report follows soon.
@@ -433,7 +433,7 @@ impl Sender {
         match self {
             Self::Workflow(queue, _) | Self::Lane(Ending { queue, .. }) => Some(*queue),
             Self::DeadLetter(message) | Self::Replayed(message) => Some(message.0),
-            Self::Letter(letter) => Some(letter.queue),
+            Self::DeadStep(step) => Some(step.queue),
             Self::Ended | Self::Pool => None,
         }
     }
@@ -444,7 +444,7 @@ impl Sender {
             Self::Workflow(_, ticket) if !ticket.is_answer => Post::of_step(ticket),
             Self::Workflow(..) | Self::DeadLetter(_) | Self::Ended => Post::Answer,
             Self::Lane(ending) => ending.post,
-            Self::Replayed(_) | Self::Letter(_) => Post::Replayed,
+            Self::Replayed(_) | Self::DeadStep(_) => Post::Replayed,
             Self::Pool => Post::Report,
         }
     }

@@ -222,7 +222,7 @@ impl Performer {
     /// Asks a queue about the messages of a workflow, or leaves that to an operation if another
     /// log has the queue.
     fn inquire(&mut self, flow: QueueId, inquiry: Inquiry) {
-        if !self.shares_log(flow, &inquiry.queue) {
+        if !self.stores.partitions().share_log(flow.partition(), self.asked(&inquiry).partition()) {
             return self.forwards.push(Forward::Inquire(flow, inquiry));
         }
         let mut body = Vec::new();
@@ -231,17 +231,27 @@ impl Performer {
         self.note_findings(flow, inquiry, &findings);
     }
 
+    /// Returns an id in the partition that answers an inquiry.
+    pub fn asked(&self, inquiry: &Inquiry) -> QueueId {
+        let named = || self.stores.partitions().id_named(&inquiry.queue);
+        inquiry.of_dead_letters().unwrap_or_else(named)
+    }
+
     /// Answers [encoded](encode_inquiry) questions about a queue of this shard, with a byte each.
     pub fn answer_inquiry(&mut self, body: &[u8]) -> Result<Vec<u8>, Rejection> {
         let (mut reader, mut questions) = (Reader::new(body), Vec::new());
         let length = reader.u8()?;
         let name = text(reader.bytes(length.into())?)?;
-        if self.check_named(name).is_err() {
+        let (partitions, now) = (self.stores.partitions(), self.now);
+        let asked = match name {
+            "" => QueueId(Reader::new(&body[1..]).u64()?),
+            name => partitions.id_named(name),
+        };
+        if partitions.check_whole().is_err() && partitions.check_served(&[asked]).is_err() {
             // The next inspection asks again.
             return Ok(Vec::new());
         }
-        let (partition, now) = (self.stores.partitions().named(name), self.now);
-        let store = self.stores.at(partition);
+        let store = self.stores.of(asked);
         while !reader.is_empty() {
             let (queue, sequence) = (QueueId(reader.u64()?), reader.u64()?);
             let (wish, length) = (reader.u8()?, reader.u8()?);

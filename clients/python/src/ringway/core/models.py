@@ -44,7 +44,7 @@ def write(model: Any) -> tuple[Any, list[Path]]:
                     return form, _unset(model, form, by_alias)
     raise ValueError(
         f"this {type(model).__name__} differs from the one that pydantic makes of its JSON, for"
-        " example in a secret, an excluded field or a field without a type"
+        " example in a secret, a private attribute, an excluded field or a field without a type"
     )
 
 
@@ -86,7 +86,8 @@ def _align(value: Any, form: Any, is_set: bool = True) -> None:
         names = _names(type(value))
         for key, item in form.items():
             is_given = is_set and not isinstance(item, Unset)
-            if name := names.get(key):
+            # A model ignores the name of a field that has an alias, unless it is told otherwise.
+            if (name := names.get(key)) and (name in value.model_fields_set or not is_given):
                 _align(getattr(value, name), item, is_set)
                 if not is_given:
                     value.model_fields_set.discard(name)
@@ -139,4 +140,5 @@ def _missing(whole: Any, part: Any, path: Path) -> Iterator[Path]:
 
 
 def _fields(model: Any) -> tuple[object, ...]:
-    return *(getattr(model, name) for name in type(model).model_fields), model.model_extra
+    values = (getattr(model, name) for name in type(model).model_fields)
+    return *values, model.model_extra, model.__pydantic_private__

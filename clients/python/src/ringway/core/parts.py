@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from ringway.core.replies import Delivered
 from ringway.core.ticket import Waiter
-from ringway.errors import ConnectionLost, Fate, JobFailed, TooLarge
+from ringway.errors import ConnectionLost, Fate, JobCancelled, JobFailed, TooLarge
 
 PARTS = "ringway-parts"
 """The header of a request that accepts an answer in several parts."""
@@ -15,6 +15,7 @@ PART = "ringway-part"
 """The header of a part that is not the result, or not the end of it."""
 ATTEMPT = "ringway-attempt"
 """The header of a part that is not from the first attempt."""
+_CANCELLED = b"it was cancelled"
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +61,8 @@ class Parts:
         elif kind == b"more":
             self._pieces.append(payload)
         elif kind == b"failed":
-            self.end = JobFailed(payload.decode(errors="replace") or "its worker gave no reason")
+            failure = JobCancelled if payload == _CANCELLED else JobFailed
+            self.end = failure(payload.decode(errors="replace") or "its worker gave no reason")
         elif kind == b"progress" and self.has_progress:
             self._progress.append(Part(payload, False, attempt))
         self._serve()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Generator
 from contextlib import aclosing, closing
+from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from ringway.core.calls import read_result, write_result
@@ -22,6 +23,8 @@ TYPED = "ringway-typed"
 STREAM = "stream"
 """Its value if the caller wants the items one by one."""
 _MARK = "ringway-item"
+_REPORT_SECONDS = 1
+"""How often a caller that waits for the whole list hears that it grows, and so keeps waiting."""
 
 
 def send(items: Generator[object, Any, object], job: Job, task: str) -> object:
@@ -48,6 +51,7 @@ class _Sender:
     def __init__(self, job: Job, task: str) -> None:
         self._job, self._task, self._count = job, task, 0
         self._items: list[object] | None = None if job.headers.get(TYPED) == STREAM.encode() else []
+        self._reported = monotonic()
 
     def add(self, item: object) -> None:
         """Handles the next item. A generator in a thread has no other way to be stopped."""
@@ -58,6 +62,9 @@ class _Sender:
             self._count += 1
         else:
             self._items.append(item)
+            if self._job.has_caller and monotonic() - self._reported >= _REPORT_SECONDS:
+                self._reported = monotonic()
+                self._job.progress(f"{len(self._items)} items")
 
     def result(self) -> object:
         """The result of the job."""

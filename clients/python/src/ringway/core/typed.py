@@ -177,7 +177,7 @@ def _write_dict(fields: Any, path: str, types: Types, keeps_tuples: bool) -> dic
 
 
 def _write_object(value: Any, path: str, types: Types) -> Any:
-    kind = type(value)
+    kind: Any = type(value)
     if isinstance(value, Enum):
         return value.value if _has_plain_values(kind) else value.name
     if models.is_model(kind):
@@ -194,6 +194,8 @@ def _write_object(value: Any, path: str, types: Types) -> Any:
         is_derived = isinstance(getattr(kind, name, None), cached_property)
         if name not in fields and name != "__orig_class__" and not is_derived:
             _check_attribute(kind, name)
+            if path.startswith(("/args/", "/kwargs/")) and name not in attribute_names(kind):
+                raise ValueError(f"{kind.__name__}.{name} is no field, so a pool would refuse it")
             fields[str.__str__(name)] = item
     return _write_dict(fields, path, types, True)
 

@@ -118,8 +118,8 @@ class Settler:
             elif run.claim is not claim:
                 self.offer(run)
             elif kind == "done" and isinstance(error, TooLarge | Forbidden | Conflict):
-                self._channel.complain("cannot store a result", error)
-                run.outcome = Outcome("rejected", f"the result cannot be stored: {error}".encode())
+                run.log_failure(text := f"the result cannot be stored: {error}")
+                run.outcome = Outcome("rejected", text.encode())
                 self.offer(run)
             elif kind == "postponed" and isinstance(error, Unsupported):
                 run.outcome.kind = "failed"  # a cluster with older hosts can only retry the job

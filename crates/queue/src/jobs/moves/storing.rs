@@ -8,7 +8,7 @@
 //! a dead letter keeps the headers of the earlier death.
 
 use ringway_protocol::reply::Settlement;
-use ringway_protocol::request::{Put, Settle};
+use ringway_protocol::request::{DEFAULT_GROUP_NAME, Put, Settle};
 use ringway_protocol::{QueueId, Record, Records, Rejection, record};
 
 use crate::clock::Now;
@@ -95,10 +95,26 @@ impl Store {
             let holder = GroupSlot { slot: target.slot() as u32, group };
             self.note_return(holder, stored.first_sequence(), now);
             self.hold_replayed_step(holder, stored.first_sequence(), now);
-        } else if let Some(base) = self.base_of(target).ok().filter(|_| is_dead) {
-            self.adopt_letters(base.slot() as u32, stored.first_sequence());
+        } else if is_dead {
+            if let Ok(base) = self.base_of(target) {
+                self.adopt_letters(base.slot() as u32, stored.first_sequence());
+            }
+            self.report_moved_letter(target, record, stored.first_sequence());
         }
         Ok(())
+    }
+
+    /// Tells a workflow where the dead letter of its step is now. Those of further consumer groups
+    /// are not its concern.
+    fn report_moved_letter(&mut self, target: QueueId, record: &[u8], sequence: u64) {
+        if let Some((letter, _)) = record::first(record)
+            && let Some(death) = deaths(&letter).last()
+            && death.queue != self.name(target).ok()
+            && death.group.is_none_or(|group| group == DEFAULT_GROUP_NAME)
+        {
+            let notice = self.notice_of_letter(&letter, target, sequence);
+            self.segments.notices.extend(notice);
+        }
     }
 
     /// Ends the lease of a move. The named messages are in their new queue, and the rest return.

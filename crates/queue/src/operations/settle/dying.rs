@@ -168,15 +168,25 @@ impl Store {
         let queue = self.catalog.at(holder.slot);
         if queue.has_headers
             && queue.answers(holder.group)
-            && self.segments.changes.journal.allows(CONTENTS_FORMAT)
             && let Some(letters) = queue.dead_letters
-            && let Some(caller) =
-                Caller::in_queue(&self.segments.traits_of(one), queue.name.as_str())
-            && let Some(posting) = caller.letter(letters, sequence)
+            && let step = self.segments.traits_of(one)
+            && Caller::in_queue(&step, queue.name.as_str()).is_some()
         {
-            let letter = ringway_workflows::Stored { queue: letters, sequence };
-            self.segments.notices.push(Notice::Letter(posting, letter));
+            let notice = self.notice_of_letter(&step, letters, sequence);
+            self.segments.notices.extend(notice);
         }
+    }
+
+    /// Returns what tells the workflow of a message, if it is a step, where its dead letter is.
+    pub(crate) fn notice_of_letter(
+        &self,
+        step: &Record<'_>,
+        queue: QueueId,
+        sequence: u64,
+    ) -> Option<Notice> {
+        let is_known = self.segments.changes.journal.allows(CONTENTS_FORMAT);
+        let posting = Caller::of(step).filter(|_| is_known)?.letter(queue, sequence)?;
+        Some(Notice::DeadLetter(posting, ringway_workflows::Stored { queue, sequence }))
     }
 
     /// Puts a copy of a message into the dead-letter queue for each of these groups: all copies or

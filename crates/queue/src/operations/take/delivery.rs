@@ -43,18 +43,24 @@ impl Store {
         taken: &mut Taken,
     ) -> Result<(), Rejection> {
         // A single run has neither sessions nor times to live.
-        if only.is_none() {
-            let holder = GroupSlot { slot: take.queue.slot() as u32, group };
-            if self.end_abandoned_calls(holder, now) && self.selection.count == 0 {
-                return Ok(());
-            }
-            if self.sessions.has_homes() {
-                for at in 0..self.selection.pieces.len() {
-                    self.interrupt_sessions(holder, self.selection.pieces[at], true);
-                }
-            }
+        if only.is_none() && !self.screen(GroupSlot { slot: take.queue.slot() as u32, group }, now)
+        {
+            return Ok(());
         }
         self.hand_out_unchecked(take, group, only, consumer, now, taken)
+    }
+
+    /// Ends the abandoned calls among the selected messages, and notes that the others leave the
+    /// homes of their sessions. Returns false if there are no others.
+    #[inline]
+    pub(crate) fn screen(&mut self, holder: GroupSlot, now: Now) -> bool {
+        let has_ended = self.end_abandoned_calls(holder, now);
+        if self.sessions.has_homes() {
+            for at in 0..self.selection.pieces.len() {
+                self.interrupt_sessions(holder, self.selection.pieces[at], true);
+            }
+        }
+        !has_ended || self.selection.count > 0
     }
 
     /// Like [`Store::hand_out`], if the caller has looked at calls and sessions itself.
