@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Compares two builds of the server: the CPU time for a message, and for a start.
 
-With ``--earlier-client``, it also compares the time for a message in a loop of Python's client.
+With ``--earlier-client``, it also compares the time for a message in a loop of Python's client,
+and the CPU time of server, pool, workers and caller for a call of a session.
 
 Both run at the same time on one CPU, since the speed of a shared host changes within seconds.
 """
@@ -9,6 +10,7 @@ Both run at the same time on one CPU, since the speed of a shared host changes w
 from __future__ import annotations
 
 import argparse
+import os
 import shutil
 import statistics
 import subprocess
@@ -115,22 +117,83 @@ def loop_costs(programs: list[str], name: str, clients: list[Path]) -> Iterator[
         yield list(map(loop, programs, clients))
 
 
+# The sessions whose calls are under way at once.
+CALLS = {"session-calls": 1, "session-calls-many": 32}
+CALLER = """
+import asyncio, sys, ringway.aio
+async def main(address, sessions, count):
+    async with ringway.aio.connect(address) as client:
+        queue = await client.declare("chats")
+        async def chat(session):
+            for _ in range(count // sessions):
+                assert await (await queue.call(b"who?", session=session)).result() == b"who?"
+        for _ in sys.stdin:
+            await asyncio.gather(*(chat(f"user {n}") for n in range(sessions)))
+            print(flush=True)
+asyncio.run(main(sys.argv[1], int(sys.argv[2]), int(sys.argv[3])))
+"""
+CALLS_OF_A_ROUND = 3200
+
+
+def family_ns(pid: int) -> int:
+    """Returns the CPU time of a process and of its descendants."""
+    children = subprocess.run(["pgrep", f"--parent={pid}"], capture_output=True, check=False)
+    return cpu_ns(pid) + sum(family_ns(int(it)) for it in children.stdout.split())
+
+
+def call_costs(programs: list[str], name: str, clients: list[Path]) -> Iterator[list[float]]:
+    """Yields the nanoseconds of CPU time that all processes of each version need for a call."""
+
+    def rounds(program: str, client: Path) -> Iterator[float]:
+        with tempfile.TemporaryDirectory() as folder, serving(program, 1) as (address, pid):
+            Path(folder, "chats.py").write_text("def chat(job): return job.payload")
+            variables = os.environ | {"PYTHONPATH": str(client.resolve())}
+            on_cpu = ["taskset", "-c", str(min(os.sched_getaffinity(0)))]
+            start = partial(subprocess.Popen, cwd=folder, env=variables, stdout=subprocess.PIPE)
+            work = [program, "work", "chats", f"--address={address}", "-n2", "--python=chats:chat"]
+            sizes = [str(CALLS[name]), str(CALLS_OF_A_ROUND)]
+            calling = [sys.executable, "-c", CALLER, address, *sizes]
+            with (
+                start(on_cpu + work, stderr=subprocess.DEVNULL) as pool,
+                start(on_cpu + calling, stdin=subprocess.PIPE, bufsize=0) as caller,
+                ExitStack() as stack,
+            ):
+                stack.callback(pool.terminate)
+                assert caller.stdin is not None
+                assert caller.stdout is not None
+                while True:
+                    before = sum(map(family_ns, [pid, pool.pid, caller.pid]))
+                    caller.stdin.write(b"\n")
+                    assert caller.stdout.readline()
+                    after = sum(map(family_ns, [pid, pool.pid, caller.pid]))
+                    yield (after - before) / CALLS_OF_A_ROUND
+
+    versions = list(map(rounds, programs, clients))
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(next, versions))  # This round starts the workers.
+        while True:
+            yield list(threads.map(next, versions))
+
+
 def main() -> None:
     """Prints the medians of the rounds, and the median and the quartiles of their differences."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program")
     parser.add_argument("earlier")
     parser.add_argument("--earlier-client", type=Path, help="its folder clients/python/src")
-    parser.add_argument("--only", nargs="+", choices=[*LOADS, *STATES, *LOOPS])
+    parser.add_argument("--only", nargs="+", choices=[*LOADS, *STATES, *LOOPS, *CALLS])
     parser.add_argument("--rounds", type=int, default=7)
     options = parser.parse_args()
     programs = [options.program, options.earlier]
     clients = [Path(__file__).parent / "../clients/python/src", options.earlier_client]
-    if not options.earlier_client and LOOPS.keys() & (options.only or ()):
-        parser.error("a loop needs --earlier-client")
-    for name in options.only or [*LOADS, *STATES, *(LOOPS if options.earlier_client else ())]:
+    of_clients = LOOPS | CALLS
+    if not options.earlier_client and of_clients.keys() & (options.only or ()):
+        parser.error("loops and calls need --earlier-client")
+    for name in options.only or [*LOADS, *STATES, *(of_clients if options.earlier_client else ())]:
         if name in LOOPS:
             measured, unit = loop_costs(programs, name, clients), "ns"
+        elif name in CALLS:
+            measured, unit = call_costs(programs, name, clients), "ns"
         elif name in LOADS:
             measured, unit = load_costs(programs, name), "ns"
         else:
