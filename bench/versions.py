@@ -155,7 +155,7 @@ def call_costs(programs: list[str], name: str, clients: list[Path]) -> Iterator[
             calling = [sys.executable, "-c", CALLER, address, *sizes]
             with (
                 start(on_cpu + work, stderr=subprocess.DEVNULL) as pool,
-                start(on_cpu + calling, stdin=subprocess.PIPE, bufsize=0) as caller,
+                start(on_cpu + calling, stdin=subprocess.PIPE, text=True) as caller,
                 ExitStack() as stack,
             ):
                 stack.callback(pool.terminate)
@@ -163,7 +163,7 @@ def call_costs(programs: list[str], name: str, clients: list[Path]) -> Iterator[
                 assert caller.stdout is not None
                 while True:
                     before = sum(map(family_ns, [pid, pool.pid, caller.pid]))
-                    caller.stdin.write(b"\n")
+                    print(file=caller.stdin, flush=True)
                     assert caller.stdout.readline()
                     after = sum(map(family_ns, [pid, pool.pid, caller.pid]))
                     yield (after - before) / CALLS_OF_A_ROUND
