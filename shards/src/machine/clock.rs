@@ -4,6 +4,8 @@
 //! Leases, delays and timeouts use the monotonic clock. Only messages that are due at a time of day
 //! use the wall clock. A shard reads the monotonic clock once in each turn and passes the value on.
 //!
+//! The monotonic clock runs on while the machine is suspended, so that sleep counts like downtime.
+//!
 //! When the process starts, the monotonic clock shows the same time as the wall clock. A plane with
 //! stored queues shifts it, so that it continues the clock of their last server.
 
@@ -20,14 +22,14 @@ static WALL_AHEAD_NS: AtomicI64 = AtomicI64::new(0);
 /// It guards no other memory, so relaxed accesses suffice.
 static MONOTONIC_AHEAD_NS: AtomicU64 = AtomicU64::new(0);
 
-/// Returns the monotonic clock in nanoseconds: `CLOCK_MONOTONIC` plus a constant. It never goes
+/// Returns the monotonic clock in nanoseconds: `CLOCK_BOOTTIME` plus a constant. It never goes
 /// back. On common hosts it needs no system call.
 #[inline]
 pub fn monotonic_ns() -> u64 {
-    read(libc::CLOCK_MONOTONIC) + ahead_ns()
+    read(libc::CLOCK_BOOTTIME) + ahead_ns()
 }
 
-/// Converts a time of the monotonic clock to `CLOCK_MONOTONIC`.
+/// Converts a time of the monotonic clock to `CLOCK_BOOTTIME`.
 #[inline]
 pub fn host_ns(monotonic_ns: u64) -> u64 {
     monotonic_ns.saturating_sub(ahead_ns())
@@ -43,7 +45,7 @@ fn ahead_ns() -> u64 {
 
 #[cold]
 fn first_ahead_ns() -> u64 {
-    let ahead_ns = read(libc::CLOCK_REALTIME).saturating_sub(read(libc::CLOCK_MONOTONIC)).max(1);
+    let ahead_ns = read(libc::CLOCK_REALTIME).saturating_sub(read(libc::CLOCK_BOOTTIME)).max(1);
     let known =
         MONOTONIC_AHEAD_NS.compare_exchange(0, ahead_ns, Ordering::Relaxed, Ordering::Relaxed);
     // Another thread may have been faster.

@@ -10,7 +10,8 @@ use ringway_client::{Level, NewMessage, QueueOptions};
 use super::{Data, batch_of, drain, wait_for_message, write_checkpoints};
 use crate::command::{Finished, Server, ringway};
 
-/// A library that sets the wall clock back while the file `behind` exists.
+/// A library that sets the wall clock back while the file `behind` exists. With the file `slept`,
+/// the clocks show a suspension of the machine.
 const WRONG_CLOCK: &str = r#"
 #include <sys/syscall.h>
 #include <time.h>
@@ -18,6 +19,8 @@ const WRONG_CLOCK: &str = r#"
 int clock_gettime(clockid_t clock, struct timespec *now) {
     int result = syscall(SYS_clock_gettime, clock, now);
     if (clock == CLOCK_REALTIME && access("behind", F_OK) == 0) now->tv_sec -= SECONDS;
+    int counts_sleep = clock == CLOCK_REALTIME || clock == CLOCK_BOOTTIME;
+    if (counts_sleep && access("slept", F_OK) == 0) now->tv_sec += SECONDS;
     return result;
 }
 "#;
@@ -81,4 +84,32 @@ fn unsynced_sequences_are_skipped_only_after_a_restart_of_the_host() {
     let server = data.serve(&[]);
     let queue = server.client().open("jobs").expect("it exists");
     assert_eq!(drain(&server.client(), queue, Duration::ZERO), ["job"; 3]);
+}
+
+#[test]
+fn a_suspension_ends_delays_and_times_to_live() {
+    let (data, folder) = (Data::new(), tempfile::tempdir().expect("a temporary folder"));
+    let server = serve_behind(&data, folder.path(), 7_200);
+    server.queue(&["declare", "jobs"]).well();
+    server.queue(&["put", "jobs", "stale", "--ttl", "1h"]).well();
+    server.queue(&["put", "jobs", "due", "--delay", "1h"]).well();
+    fs::write(folder.path().join("slept"), "").expect("the test's own folder");
+    // The kernel knows nothing of this sleep, so only requests wake the shard.
+    let take = || Some(server.queue(&["take", "jobs", "--ack"]).stdout).filter(|it| !it.is_empty());
+    assert_eq!(crate::waiting::found("the delay ends", take), "due\n");
+}
+
+/// The clock that counts sleep is ahead of the other one after a suspension, as it is here.
+#[ignore = "needs namespaces"]
+#[test]
+fn alarms_ring_on_a_machine_that_has_slept() {
+    for driver in ["auto", "epoll"] {
+        let mut woken = crate::command::without_settings(Command::new("unshare"));
+        woken.args(["--map-root-user", "--time", "--boottime=86400", "--fork", "--kill-child"]);
+        woken.arg(env!("CARGO_BIN_EXE_ringway"));
+        let server = Server::start_as(woken, &["--shards=1", "--spin=0s", "--driver", driver]);
+        server.queue(&["declare", "jobs"]).well();
+        server.queue(&["put", "jobs", "x", "--delay", "500ms"]).well();
+        assert_eq!(server.queue(&["take", "jobs", "--wait", "30s", "--ack"]).well(), "x\n");
+    }
 }

@@ -460,7 +460,9 @@ impl Alarm {
             let entry = opcode::TimeoutUpdate::new(alarm, time).flags(at).build();
             entry.user_data(own(Own::AlarmMoved))
         } else {
-            opcode::Timeout::new(time).flags(at).build().user_data(own(Own::Alarm))
+            // An update keeps this clock.
+            let entry = opcode::Timeout::new(time).flags(at | TimeoutFlags::BOOTTIME).build();
+            entry.user_data(own(Own::Alarm))
         })
     }
 }
