@@ -16,6 +16,9 @@ import (
 	"ringway/internal/wire"
 )
 
+// errCleanEnd is the end of a connection whose requests without a reply can be sent again.
+var errCleanEnd = errors.New("the server has ended the connection")
+
 // class says which limit a request counts for. The server stops reading from a connection with too
 // many unanswered requests. So those that can wait have limits of their own, and always leave room
 // for acknowledgements and for a ping.
@@ -65,6 +68,8 @@ type reply struct {
 	kind wire.Kind
 	body []byte
 	err  error
+	// stream is that of the frame.
+	stream uint32
 }
 
 // exchange is a request that waits for its reply.
@@ -171,8 +176,12 @@ func (c *conn) Read(into []byte) (int, error) {
 func (c *conn) run() {
 	written := make(chan int64)
 	go func() { written <- c.write() }()
-	c.close(c.read())
+	ended := c.read()
+	c.close(ended)
 	end := <-written
+	if errors.Is(ended, errCleanEnd) {
+		end = 0
+	}
 	c.mu.Lock()
 	pending, cause := c.pending, c.err
 	c.pending, c.output = nil, nil
@@ -244,7 +253,9 @@ func (c *conn) read() error {
 		if err != nil {
 			return err
 		}
-		if answer.kind == wire.Goodbye {
+		if answer.kind == wire.Goodbye && answer.stream == wire.CleanGoodbye {
+			return fmt.Errorf("%w: %w", errCleanEnd, answer.err)
+		} else if answer.kind == wire.Goodbye {
 			return fmt.Errorf("the server has ended the connection: %w", answer.err)
 		}
 		c.mu.Lock()
@@ -276,7 +287,7 @@ func (c *conn) readFrame(bytesMax int) (number uint32, answer reply, err error) 
 		return 0, reply{}, ErrProtocol
 	}
 	c.input.Discard(wire.HeaderBytes) // these bytes are in the buffer
-	answer.kind = header.Kind &^ wire.Reply
+	answer.kind, answer.stream = header.Kind&^wire.Reply, header.Stream
 	if answer.body, err = c.readBody(int(header.Length)); err != nil {
 		return 0, reply{}, err
 	}

@@ -128,7 +128,7 @@ func about(err error, format string, arguments ...any) error {
 // lostError says that a request has got no reply, because its connection or its context has ended.
 type lostError struct {
 	cause error
-	// sent is false if the server cannot have got the whole request.
+	// sent is false if the server cannot have carried the request out.
 	sent bool
 }
 

@@ -33,13 +33,16 @@ func (g greeted) pass(ctx context.Context, outcomes chan<- greeted) {
 }
 
 // greet dials an address in the background, until it has greeted or the context has ended. The
-// receiver of a connection has to run or close it. For known, see [repeatedIn].
+// receiver of a connection has to run or close it. For hasRivals, see [withRivals].
 func (c *Client) greet(
-	ctx context.Context, address string, known *wire.Greeting, outcomes chan<- greeted,
+	ctx context.Context, address string, hasRivals bool, outcomes chan<- greeted,
 ) {
-	attempts := repeatedIn(known, func(ctx context.Context) (*conn, error) {
+	attempts := withRivals(func(ctx context.Context) (*conn, error) {
 		return dial(ctx, c.config, address, anyShard)
 	})
+	if !hasRivals {
+		attempts = attempts[:1]
+	}
 	c.spawn(func() {
 		for pause := 5 * pauseMin; ; pause = min(2*pause, pauseMax) {
 			conn, err := c.dialFirst(ctx, attempts)
@@ -102,11 +105,7 @@ func (c *Client) chooseHost(known *wire.Greeting) (chosen *conn, err error) {
 	addresses := c.hosts()
 	outcomes, failures := make(chan greeted), map[string]error{}
 	for _, address := range addresses {
-		if len(c.config.seeds) == 1 && address == c.config.seeds[0] {
-			c.greet(ctx, address, known, outcomes)
-		} else {
-			c.greet(ctx, address, nil, outcomes)
-		}
+		c.greet(ctx, address, len(c.config.seeds) == 1 && address == c.config.seeds[0], outcomes)
 	}
 	ballot := ballot{seeds: c.config.seeds, known: known}
 	defer func() { ballot.closeAllBut(chosen) }()

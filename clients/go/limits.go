@@ -47,9 +47,10 @@ const (
 	linkPauseMax = 30 * time.Second
 	// How long a subscription waits for an address from a greeting, before it also tries the first.
 	shortcutHeadStart = 100 * time.Millisecond
-	// One address may stand for all hosts of a cluster. These are the attempts to get past a silent
-	// host there, and the greetings in search of a certain one.
-	balancedDialsMax  = 4
+	// One address may stand for all hosts of a cluster. These are the pauses between attempts to
+	// get past a silent host there, and the greetings in search of a certain one.
+	rivalPauseMin     = 250 * time.Millisecond
+	rivalPauseMax     = 2 * time.Second
 	balancedGreetsMax = 8
 	// How long silent hosts are awaited if the answers so far do not decide on a cluster.
 	voteTimeout = 2 * time.Second

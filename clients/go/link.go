@@ -199,7 +199,7 @@ func (c *Client) dialOwn(ctx context.Context, partition uint64, mayTry bool) (*c
 			return c.dialShard(ctx, v, shortcut, target{shard: shard})
 		}, shortcutHeadStart, true})
 	}
-	own, err := c.dialFirst(ctx, append(attempts, repeatedIn(g,
+	own, err := c.dialFirst(ctx, append(attempts, withRivals(
 		func(ctx context.Context) (*conn, error) {
 			return c.dialFurther(ctx, g, v.entry.address, target{shard: shard})
 		})...))
@@ -222,18 +222,18 @@ type dialing struct {
 	dial func(context.Context) (*conn, error)
 	// headStart is the time after which the next attempt begins beside it.
 	headStart time.Duration
-	// isOptional lets the next attempt begin after a failure. The last attempt is not optional.
+	// isOptional lets the next attempt begin after a failure. One attempt is not optional.
 	isOptional bool
 }
 
-// repeatedIn returns the attempts for one address of a known server. In a cluster the address may
-// stand for all hosts, and lead to a silent one by chance.
-func repeatedIn(known *wire.Greeting, dial func(context.Context) (*conn, error)) []dialing {
-	count := 1
-	if known != nil && known.Cluster != 0 {
-		count = balancedDialsMax
+// withRivals returns the attempts for one address. It may stand for all hosts of a cluster, and
+// lead to a silent one by chance. So further connections begin in pairs, with growing pauses.
+func withRivals(dial func(context.Context) (*conn, error)) []dialing {
+	attempts := []dialing{{dial, rivalPauseMin, false}}
+	for pause := rivalPauseMin; pause <= rivalPauseMax; pause *= 2 {
+		attempts = append(attempts, dialing{dial, 0, true}, dialing{dial, pause, true})
 	}
-	return slices.Repeat([]dialing{{dial, ownHostTimeout, false}}, count)
+	return attempts
 }
 
 // dialFirst returns the first connection of the attempts, or the first error that is not optional.

@@ -108,14 +108,14 @@ func (c *Client) probe(silent *conn, received uint64) {
 	defer ticker.Stop()
 	outcomes := make(chan greeted)
 	for _, address := range c.hosts(silent.address) {
-		c.greet(ctx, address, nil, outcomes)
+		c.greet(ctx, address, false, outcomes)
 	}
 	ownGreets, otherGreets, moved, ticks, greetings := false, false, false, 0, 1
 	// The address may stand for all hosts, and a greeting may hang at a silent one.
 	greetAgain := func() {
 		if silent.greeting.HasIdentity() && !ownGreets && greetings < balancedGreetsMax {
 			greetings++
-			c.greet(ctx, silent.address, nil, outcomes)
+			c.greet(ctx, silent.address, false, outcomes)
 		}
 	}
 	for silent.received.Load() == received && !isClosed(silent.closed) {

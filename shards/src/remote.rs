@@ -264,7 +264,9 @@ fn write_handoff(
             unreachable!("connections stay on their host")
         }
         Handoff::Gone(peer) => ([1, peer, 0], None),
-        Handoff::Forgotten(peer, requests) => ([2, peer, requests.into()], None),
+        Handoff::Forgotten { peer, requests, had_effect } => {
+            ([2, peer, u64::from(had_effect) << 32 | u64::from(requests)], None)
+        }
         Handoff::Behind(peer, is_behind) => ([3, peer, is_behind.into()], None),
         Handoff::Undelivered(queue, lease) => ([4, queue.0, lease.0], None),
         Handoff::Unnamed(blob) => ([5, blob.0, 0], None),
@@ -287,8 +289,8 @@ fn write_handoff(
 
 fn write_users(out: &mut Vec<u8>, users: &Table) {
     write(out, USERS, (0, 0), |out| {
-        for (name, user) in users.by_name() {
-            out.extend((user.number().expect("it is a user's") as u16).to_le_bytes());
+        for (number, name) in users.names() {
+            out.extend((number as u16).to_le_bytes());
             out.extend((name.len() as u32).to_le_bytes());
             out.extend_from_slice(name.as_bytes());
         }
@@ -469,7 +471,11 @@ fn signal(body: &[u8]) -> Result<Handoff<LinuxSocket>, Rejection> {
     let (which, first, second) = (reader.u64()?, reader.u64()?, reader.u64()?);
     Ok(match which {
         1 => Handoff::Gone(first),
-        2 => Handoff::Forgotten(first, second as u32),
+        2 => Handoff::Forgotten {
+            peer: first,
+            requests: second as u32,
+            had_effect: second >> 32 != 0,
+        },
         3 => Handoff::Behind(first, second != 0),
         4 => Handoff::Undelivered(QueueId(first), LeaseId(second)),
         5 => Handoff::Unnamed(BlobId(first)),

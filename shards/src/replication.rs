@@ -147,7 +147,7 @@ impl Proposer {
         self.routes.iter().for_each(|route| route.shared.is_answering.store(false, Relaxed));
     }
 
-    /// Tells group 0 that the clients have had time to read these replies.
+    /// Tells group 0 that the clients have had time to read all replies that need no other shard.
     pub fn note_parted(&self) {
         if !self.routes[0].shared.has_parted.swap(true, Relaxed) {
             self.routes[0].cluster.0.wake_by_ref();
@@ -358,7 +358,7 @@ impl Proposals {
         self.shared.is_answering.load(Relaxed) && !self.has_ended()
     }
 
-    /// Returns true if the shard can be deposed without the loss of a reply.
+    /// Returns true if the shard can be deposed without the loss of a reply that it has.
     pub fn has_parted(&self) -> bool {
         self.shared.has_parted.load(Relaxed) || self.has_ended()
     }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import ringway
@@ -76,6 +77,14 @@ def call() -> None:
     note("answers", " ".join(words))
 
 
+def flood(queue: ringway.Queue) -> None:
+    while not os.path.exists("open"):
+        began = time.monotonic()
+        queue.put(STEP["flood"])
+        note("puts", f"{STEP['flood']} {(time.monotonic() - began) * 1000:.0f}")
+        time.sleep(0.01)
+
+
 def produce() -> None:
     with ringway.connect() as client:
         queue = client.declare(STEP["queue"], deliveries_max=STEP["deliveries_max"])
@@ -90,6 +99,9 @@ if __name__ == "__main__":
         produce()
     elif "put" in STEP:
         put()
+    elif "flood" in STEP:
+        with ringway.connect() as client, ThreadPoolExecutor(4) as threads:
+            list(threads.map(flood, [client.declare(STEP["queue"])] * 4))
     elif "call" in STEP:
         call()
     elif "rename" in STEP:

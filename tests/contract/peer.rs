@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, io, process, thread};
 
 use ringway_client::{Client, Failure, NewMessage, Options, Queue, QueueOptions, Running, SESSION};
@@ -19,6 +19,7 @@ struct Step {
     queue: String,
     put: Option<String>,
     call: Option<String>,
+    flood: Option<String>,
     session: Option<String>,
     moves: bool,
     rename: Option<String>,
@@ -53,6 +54,13 @@ fn main() -> Result<(), Box<dyn Error>> {
         queue.put_job(&job(&step).id(id))?;
         return Ok(());
     }
+    if let Some(name) = &step.flood {
+        return thread::scope(|scope| {
+            let threads = [(); 4].map(|()| scope.spawn(|| flood(&queue, name)));
+            let results = threads.map(|it| it.join().expect("it does not panic"));
+            results.into_iter().try_for_each(|it| it.map_err(|error| error as _))
+        });
+    }
     if let Some(name) = &step.call {
         return Ok(call(&queue, name, &step)?);
     }
@@ -61,6 +69,16 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (drain, mut signals) = (work.drain(), Signals::new([SIGTERM])?);
     thread::spawn(move || signals.forever().for_each(|_| drain.begin()));
     Ok(work.drain_timeout(Duration::from_millis(step.drain_ms)).run()?)
+}
+
+fn flood(queue: &Queue, name: &str) -> Result<(), Box<dyn Error + Send + Sync>> {
+    while !is_open() {
+        let began = Instant::now();
+        queue.put_job(&NewMessage::new(name))?;
+        note("puts", &format!("{name} {}", began.elapsed().as_millis()))?;
+        thread::sleep(Duration::from_millis(10));
+    }
+    Ok(())
 }
 
 fn call(queue: &Queue, name: &str, step: &Step) -> io::Result<()> {

@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 import tomli
+from balancer import Balancer
 from server import (
     PROGRAM,
     Server,
@@ -44,6 +45,7 @@ class Stage:
         flags = ["--shard-ports=none", "--spin=0s", "--heartbeat=3s", "--drain=1s"]
         flags += [f"--data={folder / 'data'}"] * case.get("is_stored", False)
         self.server = Server(folder, *flags)
+        self.address = self.server.address
         self.pools: dict[str, tuple[subprocess.Popen[bytes], Step]] = {}
         self.instances: dict[str, Any] = {}
         self.client = ringway.connect(self.server.address)
@@ -63,7 +65,7 @@ class Stage:
 
     def launch(self, peer: str, step: Step) -> subprocess.Popen[bytes]:
         text = json.dumps({"queue": self.name} | step)
-        variables = os.environ | {"RINGWAY_ADDRESS": self.server.address, "STEP": text}
+        variables = os.environ | {"RINGWAY_ADDRESS": self.address, "STEP": text}
         if peer != "program":
             return subprocess.Popen([*PEERS[peer], text], cwd=self.folder, env=variables)
         variables["PYTHONPATH"] = os.pathsep.join([str(HERE), os.environ.get("PYTHONPATH", "")])
@@ -98,6 +100,28 @@ class Stage:
     def call(self, step: Step) -> None:
         call = {"task": "run", "args": [step["call"], step["does"]]}
         self.pools[step["call"]] = self.launch(self.producer, call | step), step
+
+    def flood(self, step: Step) -> None:
+        self.pools[step["flood"]] = (
+            self.launch(self.worker.replace("program", "python"), step),
+            step,
+        )
+
+    def flooded(self, step: Step) -> None:
+        producer, before = self.pools[step["flooded"]][0], len(self.lines("puts"))
+        self.wait_until(lambda: producer.poll() or len(self.lines("puts")) > before + 20, str)
+        assert producer.poll() is None
+
+    def stored(self, _: Step) -> None:
+        assert self.queue.stat()["ready"] == len(self.lines("puts"))
+
+    def hang(self, step: Step) -> None:
+        self.balancer = Balancer("127.0.0.1", [self.server.address], hanging=step["hang"])
+        self.address = self.balancer.address
+
+    def overtaken(self, _: Step) -> None:
+        self.wait_until(lambda: self.balancer.overtaken is not None, str)
+        assert self.balancer.overtaken
 
     def answer(self, step: Step) -> None:
         def answers() -> list[str]:

@@ -251,8 +251,8 @@ fn a_drain_serves_takes_and_tells_the_rest() {
     let server = Server::start(&["--shards", "1", "--drain", "20s"]);
     server.client().declare("jobs", None).expect("declared");
     curl(&server, &["-d", "hello"], "/v1/queues/jobs/messages");
-    let mut socket = connect(&server);
-    let mut ask = |request: &str| {
+    let [mut socket, mut producer] = [(); 2].map(|()| connect(&server));
+    let ask_on = |socket: &mut TcpStream, request: &str| {
         let request = format!("{request} HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n");
         socket.write_all(request.as_bytes()).expect("sent");
         let mut answer = String::new();
@@ -264,11 +264,16 @@ fn a_drain_serves_takes_and_tells_the_rest() {
         }
         answer
     };
-    assert!(ask("GET /readyz").contains("\"ready\""));
+    for it in [&mut socket, &mut producer] {
+        assert!(ask_on(it, "GET /readyz").contains("\"ready\""));
+    }
     server.signal("TERM");
-    within("the server drains", PATIENCE, || !ask("GET /readyz").contains("200 OK"));
-    assert!(ask("POST /v1/queues/jobs/messages").contains("503 Service Unavailable"));
-    assert!(ask("POST /v1/queues/jobs/take?ack=true").contains("\"payload\":\"hello\""));
+    within("the server drains", PATIENCE, || !get(&server.address, "/readyz").contains("200 OK"));
+    let refusal = ask_on(&mut producer, "POST /v1/queues/jobs/messages");
+    assert!(refusal.contains("503 Service Unavailable"), "{refusal}");
+    assert!(refusal.contains("connection: close"), "a retry can reach another host: {refusal}");
+    let taken = ask_on(&mut socket, "POST /v1/queues/jobs/take?ack=true");
+    assert!(taken.contains("\"payload\":\"hello\""), "{taken}");
     let (status, said) = server.ended();
     assert!(status.success() && said.contains("every queue is empty"), "{said}");
     let mut rest = Vec::new();

@@ -16,6 +16,7 @@ const SLEEPING_LOOPS: &[(&str, &str)] = &[
     ("shards/tests/plane/gateway.rs", "a count must stay the same during the pause"),
     ("shards/tests/plane/spread_push.rs", "it sends messages that end the consumers"),
     ("tests/contract/peer.rs", "it is a job that waits for a file"),
+    ("tests/contract/peer.rs", "it paces a producer"),
     ("tests/program/browser.rs", "it sends the periodic reports of a pool"),
     ("tests/program/crowds.rs", "it sends bytes slowly"),
     ("tests/program/data/killed.rs", "the server is killed even if the load has not begun"),

@@ -30,10 +30,17 @@ def stranger(answer: Callable[[bytes], bytes | None]) -> Iterator[str]:
                 else:
                     peer.sendall(said)
 
-    threading.Thread(target=serve, daemon=True).start()
+    thread = threading.Thread(target=serve, daemon=True)
+    thread.start()
     try:
         yield f"127.0.0.1:{listener.getsockname()[1]}"
     finally:
+        # The thread may have accepted a connection just now.
+        while thread.is_alive():
+            for end in (listener, *peers):
+                with suppress(OSError):
+                    end.shutdown(socket.SHUT_RDWR)
+            thread.join(0.05)
         for end in (listener, *peers):
             end.close()
 

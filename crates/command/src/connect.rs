@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::TypedValueParser;
 use ringway_client::{Options, Tls, complete_address, hide_token};
+use ringway_jobs::attention::quoted;
 
 use crate::failure::Failure;
 use crate::{text, values};
@@ -70,6 +71,34 @@ pub struct ServerArguments {
 }
 
 impl ServerArguments {
+    /// Returns the flags with which another command in this shell reaches the same server, each
+    /// after a space. They have no token.
+    pub fn flags(&self) -> String {
+        let ConnectArguments { token_file, tls, ca, cert, key } = &self.connect;
+        let set = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let usual = complete_address(set("RINGWAY_ADDRESS").as_deref().unwrap_or("127.0.0.1"));
+        let mut flags = String::new();
+        if usual.ok().as_ref() != Some(&self.address) {
+            let address = hide_token(&self.address).replace("***@", "");
+            flags += &format!(" --address {}", quoted(&address));
+        }
+        if let Some(tls) = tls.filter(|_| set("RINGWAY_TLS").is_none()) {
+            flags += &format!(" --tls={tls}");
+        }
+        for (flag, variable, path) in [
+            ("token-file", "RINGWAY_TOKEN_FILE", token_file),
+            ("ca", "RINGWAY_CA", ca),
+            ("cert", "RINGWAY_CERT", cert),
+            ("key", "RINGWAY_KEY", key),
+        ] {
+            let path = path.as_ref().map(|path| path.display().to_string());
+            if let Some(path) = path.filter(|path| set(variable).as_ref() != Some(path)) {
+                flags += &format!(" --{flag} {}", quoted(&path));
+            }
+        }
+        flags
+    }
+
     /// Returns the variables with which a child process makes the same connection. Settings that
     /// the environment has already stay, and those of one server are not added to another's.
     pub fn variables(&self) -> Vec<(&'static str, OsString)> {

@@ -6,12 +6,15 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use ringway_client::{Code, Error, Options};
+use ringway_protocol::code::GOING_DOWN;
 
 use crate::terminal;
 use crate::units::Span;
 
 /// How long a server may take until it listens. It is short, since usually there is none.
 const LISTENS_WITHIN: Duration = Duration::from_secs(1);
+/// How long a server that restarts may take until it listens again.
+const RETURNS_WITHIN: Duration = Duration::from_secs(10);
 /// How long a server that listens may take until it answers.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -21,8 +24,8 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 #[derive(Args, Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "clap would print it as the purpose of each command")]
 pub struct Patience {
-    /// How long to wait for a server that is starting [default: 1s until it listens, 1m while it
-    /// restores its queues]
+    /// How long to wait for a server that is starting [default: 1s until it listens, 10s during
+    /// a restart, 1m while it restores its queues]
     #[arg(long, global = true, value_name = "DURATION", env = "RINGWAY_CONNECT_TIMEOUT",
         help_heading = "Connection", value_parser = Span::within(1, 86_400_000))]
     connect_timeout: Option<Span>,
@@ -39,6 +42,13 @@ impl Patience {
         self.or(LISTENS_WITHIN)
     }
 
+    /// Returns for how long an error is tried again. Only a refused connection can mean that there
+    /// is no server at all: a load balancer accepts connections and closes them during a restart.
+    fn until_it_returns(self, error: ErrorKind, is_restarting: bool) -> Duration {
+        let is_expected = is_restarting || error != ErrorKind::ConnectionRefused;
+        if is_expected { self.or(RETURNS_WITHIN) } else { self.until_it_listens() }
+    }
+
     /// Repeats an attempt to connect for as long as the server may be starting.
     pub fn connect<T>(
         self,
@@ -46,14 +56,24 @@ impl Patience {
         mut attempt: impl FnMut(&Options) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let (began, limit, mut has_told) = (Instant::now(), self.or(ANSWERS_WITHIN), false);
+        let mut is_restarting = false;
         let connect_timeout = options.connect_timeout.min(limit);
         let options = Options { connect_timeout, ..options.clone() };
         loop {
             match attempt(&options) {
                 Err(Error::Connect { source, .. })
                     if not_listening(source.kind())
-                        && began.elapsed() < self.until_it_listens() =>
+                        && began.elapsed()
+                            < self.until_it_returns(source.kind(), is_restarting) =>
                 {
+                    std::thread::sleep(LOOK_EVERY);
+                }
+                // The next server begins when this one has ended.
+                Err(Error::Refused { sentence, .. } | Error::Goodbye { sentence, .. })
+                    if sentence == GOING_DOWN.sentence
+                        && began.elapsed() < self.or(RETURNS_WITHIN) =>
+                {
+                    is_restarting = true;
                     std::thread::sleep(LOOK_EVERY);
                 }
                 Err(Error::NoGreeting { address, .. }) if began.elapsed() >= limit => {

@@ -118,6 +118,7 @@ impl Acceptor for Server {
         let idle_ns = self.shared.front.idle_ms * 1_000_000;
         let unused_ns = head_ns.max(self.shared.front.unused_ms * 1_000_000);
         let queues = Queues::new(session.clone(), self.shared.clone());
+        let refuses = queues.check_leader().is_err();
         Box::pin(async move {
             let activity = Rc::new(Activity::default());
             let service = service_fn({
@@ -148,7 +149,12 @@ impl Acceptor for Server {
                         }
                     }
                 });
-                match select(connection, select(pin!(ending(&session)), silent)).await {
+                match select(
+                    connection,
+                    select(pin!(ending(&session, refuses.then_some(&*activity))), silent),
+                )
+                .await
+                {
                     Either::Right((Either::Left(_), mut connection)) => {
                         connection.as_mut().graceful_shutdown();
                         let _ = connection.await;
@@ -191,16 +197,24 @@ impl Acceptor for Server {
     }
 }
 
-/// Waits until a connection should end. A follower says only at its start that it is not ready, so
-/// health checks need a new connection to learn of a change.
-async fn ending(session: &Session) {
+/// Waits until a connection of HTTP/2 should end. A follower says only at its start that it is not
+/// ready, so health checks need a new connection to learn of a change. A host that refuses all
+/// requests ends it after the first, since only a new connection can lead to another host.
+async fn ending(session: &Session, refused: Option<&Activity>) {
     const UNREADY_NS: u64 = 5_000_000_000;
-    match session.unready() {
-        Some(_) => {
-            _ = select(pin!(session.ending()), pin!(session.executor().sleep(UNREADY_NS))).await
+    const LOOK_NS: u64 = 50_000_000;
+    let early = async {
+        match refused {
+            Some(activity) => {
+                while !activity.has_begun() {
+                    session.executor().sleep(LOOK_NS).await;
+                }
+            }
+            None if session.unready().is_some() => session.executor().sleep(UNREADY_NS).await,
+            None => pending().await,
         }
-        None => session.ending().await,
-    }
+    };
+    select(pin!(session.ending()), pin!(early)).await;
 }
 
 /// Calls of gRPC are told by the type of their bodies. Those of web pages are refused over HTTP.
@@ -221,9 +235,12 @@ async fn respond(mut queues: Queues, request: Request<Incoming>) -> Response<Bod
     }
     // hyper moves this future about: what is large in it is better moved once.
     let is_outdated = queues.session.unready().is_some() && head.uri.path() == "/readyz";
-    let is_last = head.version < Version::HTTP_2 && (queues.is_departing() || is_outdated);
+    let (is_last, can_close) =
+        (queues.is_departing() || is_outdated, head.version < Version::HTTP_2);
+    // A load balancer chooses a host for each connection, so a client has to retry on a new one.
+    let refuses = queues.session.is_draining() || queues.check_leader().is_err();
     let mut response = Box::pin(http::serve(queues, head, body)).await;
-    if is_last {
+    if can_close && (is_last || refuses && response.status().is_server_error()) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response

@@ -158,6 +158,10 @@ pub struct Rejection {
     pub sentence: &'static str,
 }
 
+/// The refusal of a server that is stopping. Its connection will end, and the request can be sent
+/// on the next one. The sentence is part of the protocol, since the code has other causes too.
+pub const GOING_DOWN: Rejection = Rejection::new(Code::Draining, "the server is going down");
+
 impl Rejection {
     /// A rejection with a code and a sentence.
     pub const fn new(code: Code, sentence: &'static str) -> Self {

@@ -26,6 +26,9 @@ pub use crate::take::{
     DELIVERY_BYTES, Delivery, RUN_BYTES, Run, delivery_prefix, single_delivery, single_message,
 };
 
+/// The `stream` of a goodbye after which each request without a reply can be sent again.
+pub const CLEAN_GOODBYE: u32 = 1;
+
 /// Every reply of version 1.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply<'a> {

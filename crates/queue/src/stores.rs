@@ -309,6 +309,13 @@ impl Stores {
         self.with_peer(origin.asker(), |store| store.unsubscribe_all(origin, now));
     }
 
+    /// Returns true if a request of a peer has changed something, and waits for its reply.
+    pub fn owes_outcome(&mut self, shard: u8, peer: u64) -> bool {
+        let mut owes = false;
+        self.with_peer((shard, peer), |store| owes |= store.owes_outcome((shard, peer)));
+        owes
+    }
+
     /// Removes all waiting requests of a peer that has ended. Returns how many of them get no
     /// reply.
     pub fn forget(&mut self, shard: u8, peer: u64, now: Now) -> u32 {

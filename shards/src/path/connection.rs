@@ -160,6 +160,8 @@ pub struct Connection<S> {
     pub holds: Holds,
     /// Whether the end of the peer has to be handled when no request is parked any more.
     pub ends_after_parked: bool,
+    /// Whether a request has had an effect, and gets no reply.
+    pub(crate) has_lost_reply: bool,
     /// Limits its messages per second, if the plane has such a limit.
     pub pace: Option<Box<TokenBucket>>,
     /// Whether the first frame in the inbox was already examined and counted against rate limits.
@@ -242,6 +244,7 @@ impl<S> Connection<S> {
             expected: 0,
             holds: Holds::default(),
             ends_after_parked: false,
+            has_lost_reply: false,
             pace: None,
             counted: false,
             asks_elsewhere: false,
@@ -443,7 +446,10 @@ impl<S> Connection<S> {
         if let Some(session) = &self.session {
             session.end_requests(why.unwrap_or(DRAINING));
         } else if let Some(why) = why {
-            reply::refused(&mut self.outbox.bytes, Kind::Goodbye, (0, 0), why);
+            let is_clean =
+                why.code == Code::Draining && self.elsewhere == 0 && !self.has_lost_reply;
+            let stream = if is_clean { reply::CLEAN_GOODBYE } else { 0 };
+            reply::refused(&mut self.outbox.bytes, Kind::Goodbye, (stream, 0), why);
         }
     }
 

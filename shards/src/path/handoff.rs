@@ -66,7 +66,14 @@ pub enum Handoff<S> {
     /// The server is about to end a peer of the sender, which keeps its pushed messages.
     Spared(u64),
     /// A peer of the receiver is gone, and this many of its waiting requests get no reply.
-    Forgotten(u64, u32),
+    Forgotten {
+        /// The connection.
+        peer: u64,
+        /// The number of its requests.
+        requests: u32,
+        /// Whether one of them has changed something.
+        had_effect: bool,
+    },
     /// Whether pushes to a peer of the sender are suspended, because it has not read its pending
     /// replies.
     Behind(u64, bool),

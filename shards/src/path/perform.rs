@@ -62,7 +62,7 @@ pub use self::series::Gathered;
 pub use self::workflows::{encode_inquiry, is_for_workflows};
 
 /// Refuses puts, and new connections, while the server is shutting down.
-pub const DRAINING: Rejection = Rejection::new(Code::Draining, "the server is going down");
+pub const DRAINING: Rejection = ringway_protocol::code::GOING_DOWN;
 
 /// The value of [`Asker::wait_bytes`] if the limit is checked elsewhere. It is more than any
 /// request needs.

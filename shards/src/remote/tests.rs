@@ -78,7 +78,7 @@ fn signals() -> [Handoff<LinuxSocket>; 9] {
     [
         Handoff::Gone(1),
         Handoff::Spared(1),
-        Handoff::Forgotten(2, 3),
+        Handoff::Forgotten { peer: 2, requests: 3, had_effect: true },
         Handoff::Behind(4, true),
         Handoff::Undelivered(QueueId(5), LeaseId(6)),
         Handoff::Unnamed(BlobId(7)),

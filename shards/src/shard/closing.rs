@@ -186,6 +186,7 @@ impl<W: World> Shard<W> {
                 }
             }
         }
+        connection.has_lost_reply |= stores.owes_outcome(self.config.shard as u8, peer);
         stores.forget(self.config.shard as u8, peer, *now);
         self.performer.forget_parked(self.config.shard as u8, peer);
         if may_wait_elsewhere {
@@ -310,9 +311,17 @@ impl<W: World> Shard<W> {
         }
         let slots: Vec<u32> = self.connections.slots().collect();
         if let Some(stops_by_ns) = self.stops_by_ns {
-            let owes = |it: &mut Connection<_>| it.phase == Phase::Ready || !it.is_flushed();
-            if !slots.into_iter().any(|slot| self.connections.at(slot).is_some_and(owes)) {
-                self.proposer.iter().for_each(|proposer| proposer.note_last_reply());
+            let (mut owes, mut crosses_shards) = (false, self.handoffs.has_unsent(u64::MAX));
+            for slot in slots {
+                let Some(connection) = self.connections.at(slot) else { continue };
+                owes |= connection.phase == Phase::Ready || !connection.is_flushed();
+                crosses_shards |= matches!(connection.phase, Phase::Parting(_));
+            }
+            if !owes {
+                // The cluster waits for replies between hosts only while all of these are well.
+                if !crosses_shards {
+                    self.proposer.iter().for_each(|proposer| proposer.note_last_reply());
+                }
                 if self.performer.now.ns >= stops_by_ns - OPERATIONS_NS + PARTING_NS {
                     self.proposer.iter().for_each(|proposer| proposer.note_parted());
                 }
@@ -320,6 +329,9 @@ impl<W: World> Shard<W> {
             return;
         }
         self.stops_by_ns = Some(self.performer.now.ns + OPERATIONS_NS);
+        // A purge has had its effect, so its client needs the reply.
+        self.performer.stores.iter_mut().for_each(|store| store.finish_all_purges());
+        self.answer();
         slots.into_iter().for_each(|slot| self.part(slot));
         let here = self.config.shard as u8;
         let stores = self.performer.stores.iter();

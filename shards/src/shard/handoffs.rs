@@ -64,7 +64,9 @@ impl<W: World> Shard<W> {
             Handoff::Cancelled(peer, numbers) => {
                 self.performer.stores.cancel((shard as u8, peer), &numbers, self.performer.now);
             }
-            Handoff::Forgotten(peer, requests) => self.note_forgotten(peer, requests),
+            Handoff::Forgotten { peer, requests, had_effect } => {
+                self.note_forgotten(peer, requests, had_effect);
+            }
             Handoff::Behind(peer, is_behind) => {
                 self.performer.stores.set_behind(shard, peer, is_behind);
             }
@@ -130,16 +132,18 @@ impl<W: World> Shard<W> {
         if self.performer.waitlists.keep_end((shard as u8, peer)) {
             return;
         }
+        let had_effect = self.performer.stores.owes_outcome(shard as u8, peer);
         let requests = self.performer.stores.forget(shard as u8, peer, self.performer.now)
             + self.performer.forget_parked(shard as u8, peer);
         if requests > 0 && !is_operation(peer) {
-            self.handoffs.signal(shard, Handoff::Forgotten(peer, requests));
+            self.handoffs.signal(shard, Handoff::Forgotten { peer, requests, had_effect });
         }
     }
 
     /// Notes that another shard has removed waiting requests of a connection, which get no reply.
-    fn note_forgotten(&mut self, peer: u64, requests: u32) {
+    fn note_forgotten(&mut self, peer: u64, requests: u32, had_effect: bool) {
         let Some((slot, connection)) = self.connections.of_peer(peer) else { return };
+        connection.has_lost_reply |= had_effect;
         connection.elsewhere -= requests;
         connection.session.iter().for_each(|session| session.call());
         let waits = connection.is_behind();

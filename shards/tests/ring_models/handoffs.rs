@@ -31,7 +31,8 @@ fn serve(here: usize, mut handoffs: Handoffs<()>, bells: &[Doorbell; 2], expecte
                     "requests"
                 }
                 Handoff::Gone(peer) => {
-                    handoffs.signal(other, Handoff::Forgotten(peer, 0));
+                    handoffs
+                        .signal(other, Handoff::Forgotten { peer, requests: 0, had_effect: false });
                     "gone"
                 }
                 Handoff::Replies(_) => "replies",

@@ -17,6 +17,7 @@ import (
 
 type step struct {
 	Queue, Put, Task, Key, Call, Session     string
+	Flood                                    string
 	Moves                                    bool
 	Args                                     []json.RawMessage
 	Priority, Attempts, Concurrency, Version int
@@ -57,6 +58,13 @@ func (s *step) run() error {
 	if err != nil {
 		return err
 	}
+	if s.Flood != "" {
+		ends := make(chan error)
+		for range 4 {
+			go func() { ends <- s.flood(ctx, q) }()
+		}
+		return errors.Join(<-ends, <-ends, <-ends, <-ends)
+	}
 	if s.Put == "" && s.Call == "" {
 		options := []ringway.WorkOption{ringway.DrainTimeout(s.DrainMS * time.Millisecond)}
 		if s.Moves {
@@ -89,6 +97,21 @@ func (s *step) run() error {
 		return put()
 	}
 	return err
+}
+
+func (s *step) flood(ctx context.Context, q *ringway.Queue) error {
+	for ; ; time.Sleep(10 * time.Millisecond) {
+		if _, err := os.Stat("open"); err == nil {
+			return nil
+		}
+		began := time.Now()
+		if _, err := q.Put(ctx, []byte(s.Flood)); err != nil {
+			return err
+		}
+		if err := note("puts", fmt.Sprint(s.Flood, " ", time.Since(began).Milliseconds())); err != nil {
+			return err
+		}
+	}
 }
 
 func (s *step) handle(ctx context.Context, job *ringway.Job) error {

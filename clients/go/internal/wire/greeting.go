@@ -18,6 +18,10 @@ const (
 // connection.
 const Optional = 1 << 31
 
+// CleanGoodbye is the stream of a goodbye after which each request without a reply can be sent
+// again.
+const CleanGoodbye = 1
+
 // The least limits with which the client can work, and the largest frame that it accepts.
 const (
 	frameBytesMin   = 256 << 10

@@ -8,6 +8,7 @@ import socket
 from collections.abc import Callable
 from typing import Any
 
+from ringway.core.frames import HEADER
 from ringway.errors import ConnectionLost, RingwayError
 from ringway.loan import Loan
 from ringway.waits import Future, Loop, Transport, first_of
@@ -28,6 +29,7 @@ class Connection:
         self.ended: Future[RingwayError] = loop.create_future()
         self._has_stopped = False
         self._is_closed = False
+        self._is_encrypted = False
         self._is_lost = False
         self._loop_has_socket = False
         self._loop = loop
@@ -38,7 +40,7 @@ class Connection:
         """Gets a transport for its socket. With TLS, the server's certificate needs this name."""
         if self._is_closed or not self.socket:
             raise ConnectionLost("the connection was closed")
-        self._loop_has_socket = True
+        self._loop_has_socket, self._is_encrypted = True, tls is not None
         await self._loop.create_connection(
             lambda: self, sock=self.socket, ssl=tls, server_hostname=name
         )
@@ -95,6 +97,11 @@ class Connection:
     def connection_lost(self, exc: Exception | None) -> None:
         """Called by the transport at its end."""
         self.cause, self._is_lost = exc, True
+        if isinstance(exc, ConnectionError) and self.socket and not self._is_encrypted:
+            # A write has failed, but the last replies and the goodbye may have arrived before.
+            with contextlib.suppress(OSError):
+                while not self.ended.done() and (data := self.socket.recv(1 << 16)):
+                    self._received(data)
         self.end(ConnectionLost(f"the connection ended{f' ({exc})' if exc else ''}"))
 
     def end(self, error: RingwayError) -> None:
@@ -139,3 +146,23 @@ class Connection:
         """Closes the socket without waiting for the server to read or to reply."""
         if self.transport and not self._is_lost:
             self.transport.abort()
+
+
+class Rival(Connection):
+    """A further connection to an address that has not greeted yet. It keeps the data that it gets,
+    until it is used in place of the first one."""
+
+    def __init__(self, loop: Loop, writable: Callable[[], None]) -> None:
+        super().__init__(loop, self._keep, writable)
+        self.early = b""
+        self.heard: Future[None] = loop.create_future()
+
+    def pass_to(self, received: Callable[[bytes], None]) -> None:
+        """Passes on the data so far, and all that follows."""
+        self._received = received
+        received(self.early)
+
+    def _keep(self, data: bytes) -> None:
+        self.early += data
+        if len(self.early) >= HEADER.size and not self.heard.done():
+            self.heard.set_result(None)

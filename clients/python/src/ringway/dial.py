@@ -4,15 +4,30 @@ from __future__ import annotations
 
 import _socket
 import socket
-from typing import Any
+from collections.abc import Callable, Coroutine
+from typing import Any, Protocol, TypeVar
 
 from ringway.waits import Future, Loop, first_of
 
 NEXT_SECONDS = 0.25
 """Seconds without an answer after which the next address is tried as well (RFC 8305)."""
+BUSY_SECONDS = 0.02
+"""A timer that is later shows a process that lacks CPU time."""
+RIVALS = 2
+"""The further connections to an address that begin together while none has greeted."""
 
 Target = tuple[socket.AddressFamily, tuple[Any, ...]]
 """An address family, and an address for the socket module."""
+
+
+class Closable(Protocol):
+    """A socket or a connection."""
+
+    def close(self) -> None:
+        """Ends it."""
+
+
+C = TypeVar("C", bound=Closable)
 
 
 async def resolve(loop: Loop, host: str, port: int) -> list[Target]:
@@ -48,8 +63,40 @@ async def reach(loop: Loop, targets: list[Target]) -> socket.socket:
         raise error
     finally:
         for attempt in attempts:
-            attempt.add_done_callback(_discard)
-            attempt.cancel()
+            discard(attempt)
+
+
+async def first_rival(loop: Loop, attempt: Callable[[], Coroutine[Any, Any, C]]) -> C:
+    """The first success of attempts that begin with growing pauses, until this is cancelled. One
+    address may stand for all hosts of a cluster, of which one hangs."""
+    attempts: set[Future[C]] = set()
+    began, after = loop.time(), NEXT_SECONDS
+    try:
+        while True:
+            await first_of(loop, attempts, max(0, began + after - loop.time()))
+            for ended in [one for one in attempts if one.done()]:
+                attempts.remove(ended)
+                if ended.exception() is None:
+                    return ended.result()
+            if (late := loop.time() - began - after) >= 0:
+                # If this process is the slow part, many attempts would only delay it further.
+                count = RIVALS if late < BUSY_SECONDS else 1
+                attempts.update(loop.create_task(attempt()) for _ in range(count))
+                after = 2 * (loop.time() - began)
+    finally:
+        for loser in attempts:
+            discard(loser)
+
+
+def discard(attempt: Future[C]) -> None:
+    """Cancels an attempt, or closes its connection if it has succeeded."""
+
+    def close(ended: Future[C]) -> None:
+        if not ended.cancelled() and ended.exception() is None:
+            ended.result().close()
+
+    attempt.add_done_callback(close)
+    attempt.cancel()
 
 
 async def _connect(
@@ -63,9 +110,3 @@ async def _connect(
         connection.close()
         raise
     return connection
-
-
-def _discard(attempt: Future[socket.socket]) -> None:
-    """Closes a connection that succeeded after another one."""
-    if not attempt.cancelled() and attempt.exception() is None:
-        attempt.result().close()

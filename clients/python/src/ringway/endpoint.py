@@ -4,18 +4,22 @@ again."""
 from __future__ import annotations
 
 import errno
+import random
 import socket
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from time import monotonic
 from typing import Any
 
-from ringway.connection import Connection
+from ringway.connection import Connection, Rival
 from ringway.core.clusters import OtherCluster, certain, undisputed
+from ringway.core.codes import REPLY, Kind
+from ringway.core.frames import HEADER
 from ringway.core.link import Abilities, Link
 from ringway.core.replies import Cluster, Greeting, Identity
 from ringway.core.ticket import Ticket
-from ringway.dial import reach, resolve
+from ringway.dial import Target, discard, first_rival, reach, resolve
 from ringway.errors import (
     ConnectFailed,
     ConnectionLost,
@@ -28,7 +32,7 @@ from ringway.errors import (
 )
 from ringway.loan import LOAN_SECONDS, LONE_PUTS, Loan
 from ringway.settings import Settings, host_and_port, hosts_of, missing_token
-from ringway.waits import Future, Late, Loop, first_of, sleep, within
+from ringway.waits import Future, Late, Loop, first_of, notice, sleep, within
 
 GREETING_SECONDS = 2
 """How long one address of a name may take to greet if there are further addresses."""
@@ -49,8 +53,9 @@ HOSTS_ENOUGH = 3
 """A client that knows fewer hosts of its cluster asks for them again."""
 LEARN_SECONDS, LEARN_SECONDS_MAX = 0.25, 60
 """The first pause before that, and the limit of its doubling."""
-OWN_GREETINGS_MAX = 8
-"""How often the own address is greeted to find a silent host. It may stand for all hosts."""
+OWN_GREETINGS_FIRST, OWN_GREETINGS_MAX = 2, 8
+"""How often the own address is greeted at once and at most, to find a silent host. It may stand for
+all hosts."""
 GOODBYE_SECONDS = 2
 """How long the last replies may take; the server allows itself one second."""
 TIMERS_SECONDS = 0.25
@@ -96,6 +101,8 @@ class Endpoint:
         self._will_withdraw = False
         self._loan: Loan | None = None
         self._lone_puts = 0
+        self._has_rivals = len(self._hosts) == 1
+        """Whether an address that does not greet is tried again meanwhile."""
         self._address = ""
         """The address of the latest attempt."""
 
@@ -395,11 +402,13 @@ class Endpoint:
         asked = {loop.create_task(self._greeting_of(it)): it for it in self._others(self.peer)}
         own_left, own_due = OWN_GREETINGS_MAX if silent.identity else 1, 0.0
         grace_end, has_others = loop.time() + GRACE_SECONDS, False
+        burst = OWN_GREETINGS_FIRST if silent.hosts.count(self.peer) != 1 else 1
         try:
             while not (has_others and loop.time() >= grace_end):
                 if own_left and loop.time() >= own_due:
-                    asked[loop.create_task(self._greeting_of(self.peer))] = self.peer
-                    own_left, own_due = own_left - 1, loop.time() + LATE_SECONDS
+                    for _ in range(count := min(burst, own_left)):
+                        asked[loop.create_task(self._greeting_of(self.peer))] = self.peer
+                    own_left, own_due, burst = own_left - count, loop.time() + LATE_SECONDS, 1
                 until = min(own_due if own_left else inf, grace_end if has_others else inf)
                 if not asked and until == inf:
                     return False
@@ -481,6 +490,7 @@ class Endpoint:
     async def _greeting_of(self, host: str) -> Greeting | Exception | None:
         """Greets a host on a connection of its own."""
         probe = Endpoint(self._settings, self._loop, [host], lambda: None, Abilities())
+        probe._has_rivals = False
         try:
             await within(self._loop, probe._reach(host), self._settings.connect_timeout)
         except Exception as error:
@@ -490,12 +500,53 @@ class Endpoint:
         return probe.link.greeting
 
     async def _reach(self, address: str) -> None:
-        """Connects to the first address of a host at which a Ringway server answers."""
+        """Connects to a host. If that takes long, further connections compete with the first."""
         host, port = host_and_port(address)
         self._address = address
         self.link.unresolved = host
         targets = await resolve(self._loop, host, port)
         self.link.unresolved = None
+        if not self._has_rivals:
+            return await self._reach_any(targets)
+        loop = self._loop
+        rival = loop.create_task(first_rival(loop, partial(self._rival, list(targets))))
+        own = loop.create_task(self._reach_any(targets))
+        own.add_done_callback(notice)
+        try:
+            await first_of(loop, [own, rival])
+            if own.done() or self.link.greeting:
+                return await own
+            own.cancel()
+            await first_of(loop, [own])
+            if self.link.greeting:
+                return None
+            self._hang_up()
+            self._connection = winner = rival.result()
+        finally:
+            own.cancel()
+            if not isinstance(self._connection, Rival):
+                discard(rival)
+        self.link.opened(loop.time())
+        winner.pass_to(self.received)
+        return await self._await_greeting(winner)
+
+    async def _rival(self, targets: list[Target]) -> Rival:
+        """A further connection on which a server has begun to greet."""
+        rival = Rival(self._loop, self.wake)
+        try:
+            rival.socket = await reach(self._loop, random.sample(targets, len(targets)))
+            await self._open(rival, self.link.greet)
+            await first_of(self._loop, [rival.heard, rival.ended])
+            _, kind, _, code, _, _ = HEADER.unpack_from(rival.early.ljust(HEADER.size))
+            if rival.ended.done() or (kind, code) != (Kind.GREET | REPLY, 0):
+                raise TurnedAway("the first connection reports the reason")
+        except BaseException:
+            rival.close()
+            raise
+        return rival
+
+    async def _reach_any(self, targets: list[Target]) -> None:
+        """Connects to the first address of a name at which a Ringway server answers."""
         refusal: TurnedAway | None = None
         while True:
             try:
@@ -527,6 +578,10 @@ class Endpoint:
             connection.close()
 
     async def _greet(self, connection: Connection) -> None:
+        await self._open(connection, lambda: self.link.opened(self._loop.time()))
+        await self._await_greeting(connection)
+
+    async def _open(self, connection: Connection, greeting: Callable[[], bytes]) -> None:
         tls = self._settings.tls
         if tls:
             from ringway.tls import current
@@ -538,7 +593,10 @@ class Endpoint:
         if connection.is_to_itself():
             raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
         if connection.transport:
-            connection.transport.write(self.link.opened(self._loop.time()))
+            connection.transport.write(greeting())
+
+    async def _await_greeting(self, connection: Connection) -> None:
+        tls = self._settings.tls
         error = await connection.greeted
         if error:
             # Under TLS 1.3, a server refuses the client's certificate after the handshake.

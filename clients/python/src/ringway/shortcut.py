@@ -46,6 +46,7 @@ class Shortcut(Endpoint):
         """Whether a first attempt has begun just now, so that it is worth waiting for."""
         self.is_given = False
         """Whether that attempt goes to an address that the program gave."""
+        self._has_rivals = False
         self._shard = shard
         self._broken = broken
         self._pause: float = 0

@@ -144,7 +144,7 @@ async def within(loop: Loop, work: Coroutine[Any, Any, T], seconds: float | None
     if seconds is None:
         return await work
     task = loop.create_task(work)
-    task.add_done_callback(_notice)
+    task.add_done_callback(notice)
     try:
         await first_of(loop, [task], seconds)
     except GeneratorExit:  # the loop has ended
@@ -164,7 +164,7 @@ async def _end(loop: Loop, task: Future[Any]) -> None:
     await first_of(loop, [task])
 
 
-def _notice(task: Future[Any]) -> None:
+def notice(task: Future[Any]) -> None:
     """Keeps asyncio from logging the error of a task whose caller was cancelled."""
     if not task.cancelled():
         task.exception()

@@ -355,14 +355,14 @@ impl ThreadLink {
         }
     }
 
-    /// A server sends its reason before it closes a connection. Reading it gives a better error
-    /// than "broken pipe".
+    /// A server sends its last replies and its reason before it closes a connection. So the thread
+    /// that reads them ends a closed connection.
     fn lost_on_write(&self, error: io::Error) {
-        if let Some(mut reader) = self.reader() {
-            let _reads = Flag::raise(&self.is_read);
-            self.read(&mut reader, Duration::from_millis(100));
+        self.read_available();
+        match Loss::from_io(error) {
+            Loss::Closed => {}
+            loss => self.end(loss),
         }
-        self.end(Loss::from_io(error));
     }
 
     /// Waits until the socket accepts more data. A server that owes many replies stops reading

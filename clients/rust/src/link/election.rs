@@ -28,6 +28,8 @@ const OTHERS: Duration = Duration::from_millis(500);
 const LOOK: Duration = Duration::from_millis(20);
 /// The own address may stand for all hosts. An inquiry greets it so often at once, and at most.
 const OWN_GREETINGS: (usize, usize) = (3, 8);
+/// The further connections to an address that begin together while none has greeted.
+const RIVALS: usize = 2;
 /// A client that knows fewer hosts asks for them again, with pauses that double within this range.
 const HOSTS_ENOUGH: usize = 3;
 const LEARN_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
@@ -103,50 +105,58 @@ fn ask(
     thread.spawn(move || _ = tell.send((is_own, greet()))).is_ok()
 }
 
-/// Greets other hosts. Those of another cluster do not answer.
+/// Greets other hosts, and returns how many answers will come. Those of another cluster are errors.
 fn ask_others<'a>(
-    tell: Sender<Answer>,
+    tell: &Sender<Answer>,
     hosts: impl Iterator<Item = &'a String>,
     cluster: Option<ClusterId>,
     options: &Options,
-) {
-    for host in hosts {
+) -> usize {
+    let greet = |host: &String| {
         let (host, options) = (host.clone(), Options { observer: None, ..options.clone() });
-        ask(&tell, false, move || {
+        usize::from(ask(tell, false, move || {
             let ours = Some(greeted_by(&host, &options)?).filter(|it| it.server.cluster == cluster);
             ours.ok_or_else(|| Error::Unusable("the host belongs to another cluster".to_owned()))
-        });
-    }
+        }))
+    };
+    hosts.map(greet).sum()
 }
 
-/// Connects to an address, or to another host of its cluster if that fails or takes long.
+/// Connects to an address. If that fails or takes long, other hosts of its cluster are tried too.
+/// So is the address again, with growing pauses: it may stand for all hosts, of which one hangs.
 pub(crate) fn connect(address: &str, options: &Options, known: &Known) -> Result<Greeted, Error> {
     let is_new = |host: &&String| !address.split(',').any(|given| given == *host);
-    let (own, its, cluster) = (address.to_owned(), options.clone(), known.cluster);
-    let (tell, told) = mpsc::channel();
-    if !known.named.iter().any(|it| is_new(&it))
-        || !ask(&tell, true, move || greeted(&own, &its, cluster))
-    {
+    let ((tell, told), cluster, began) = (mpsc::channel(), known.cluster, Instant::now());
+    let greet = |is_own, options: Options| {
+        let address = address.to_owned();
+        ask(&tell, is_own, move || greeted(&address, &options, cluster))
+    };
+    if !greet(true, options.clone()) {
         return greeted(address, options, cluster);
     }
-    let mut failure = match told.recv_timeout(LATE) {
-        Ok((_, Err(error))) if error.may_pass() => Some((error, Instant::now() + OTHERS)),
-        Ok((_, outcome)) => return outcome,
-        Err(_) => None,
-    };
-    ask_others(tell, known.named.iter().filter(is_new), cluster, options);
+    let (mut others, has_others) =
+        (known.named.iter().filter(is_new), known.named.iter().any(|it| is_new(&it)));
+    let (mut until, mut failure, mut awaited) = (began + LATE, None, 1);
     loop {
-        let answer = match &failure {
-            Some((error, until)) => {
-                let left = until.saturating_duration_since(Instant::now());
-                told.recv_timeout(left).map_err(|_| error.clone())?
+        match told.recv_timeout(until.saturating_duration_since(Instant::now())) {
+            Ok((_, Ok(greeted))) => return Ok(greeted),
+            Ok((true, Err(error))) if !has_others || !error.may_pass() => return Err(error),
+            Ok((true, Err(error))) => {
+                (until, failure, awaited) = (Instant::now() + OTHERS, Some(error), awaited - 1);
             }
-            None => told.recv().expect("the own address answers"),
-        };
-        match answer {
-            (_, Ok(greeted)) => return Ok(greeted),
-            (true, Err(error)) => failure = Some((error, Instant::now() + OTHERS)),
-            (false, Err(_)) => {}
+            Ok((false, Err(_))) => awaited -= 1,
+            Err(_) if failure.is_some() => awaited = 0,
+            Err(_) => {
+                until = Instant::now() + began.elapsed();
+                for _ in (0..RIVALS).filter(|_| !address.contains(',')) {
+                    awaited +=
+                        usize::from(greet(false, Options { observer: None, ..options.clone() }));
+                }
+            }
+        }
+        awaited += ask_others(&tell, others.by_ref(), cluster, options);
+        if let Some(error) = failure.take_if(|_| awaited == 0) {
+            return Err(error);
         }
     }
 }
@@ -270,6 +280,14 @@ impl Liveness {
                 Ok(_) | Err(_) => {}
             }
         }
+        // All greetings so far may hang at the silent host.
+        let due = OWN_GREETINGS.0 + 2 * inquiry.began.elapsed().div_duration_f32(LATE) as usize;
+        if self.may_be_shared()
+            && !inquiry.is_own_there
+            && inquiry.own_greetings < due.min(OWN_GREETINGS.1)
+        {
+            self.greet_own(&mut inquiry);
+        }
         let is_late = inquiry.began.elapsed() >= GRACE;
         let is_newer = |other: &mut Server| is_late || other.places().ne(self.server.places());
         let other = inquiry.other.take_if(|other| !inquiry.is_own_there && is_newer(other));
@@ -282,18 +300,24 @@ impl Liveness {
         given.extend(named);
         given.sort();
         given.dedup();
-        given.get(1)?;
+        // Hosts may all advertise the address of their load balancer.
+        given.get(1).or(self.server.hosts.get(1))?;
         let ((tell, answers), began) = (mpsc::channel(), Instant::now());
         let (own_greetings, is_shared, other, is_own_there) = Default::default();
         let mut inquiry =
             Inquiry { answers, tell, began, own_greetings, is_shared, other, is_own_there };
-        let may_be_shared = self.server.id.is_some() && !self.server.hosts.contains(&self.address);
-        for _ in 0..if may_be_shared { OWN_GREETINGS.0 } else { 1 } {
+        for _ in 0..if self.may_be_shared() { OWN_GREETINGS.0 } else { 1 } {
             self.greet_own(&mut inquiry).then_some(())?;
         }
         let others = given.iter().filter(|it| **it != self.address);
-        ask_others(inquiry.tell.clone(), others, cluster, &self.options);
+        ask_others(&inquiry.tell, others, cluster, &self.options);
         Some(inquiry)
+    }
+
+    /// Returns true if the own address may stand for all hosts.
+    fn may_be_shared(&self) -> bool {
+        let named = self.server.hosts.iter().filter(|host| **host == self.address);
+        self.server.id.is_some() && named.count() != 1
     }
 
     /// Returns false if the process cannot start a thread for that.

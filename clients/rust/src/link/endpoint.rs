@@ -278,7 +278,8 @@ impl<L: Link> Endpoint<L> {
         // Another caller may have connected again already.
         let stands = inner.link.as_ref().is_some_and(|link| link.shared().mux().is_usable());
         if !stands && std::mem::take(&mut inner.is_up) {
-            self.state.has_lost(error.code() == Some(Code::Draining));
+            let is_clean = inner.link.as_ref().is_some_and(|it| it.shared().mux().has_clean_end());
+            self.state.has_lost(is_clean || error.code() == Some(Code::Draining));
         }
     }
 

@@ -207,6 +207,10 @@ impl<L: Link> Begun<L> {
         if let Some((_, reply)) = self.look(deadline.at).await? {
             return Ok(reply);
         }
+        let is_refused = self.ticket.is_some_and(|it| self.link.shared().mux().accept_refusal(it));
+        if is_refused && let Some((_, refusal)) = self.look(deadline.at).await? {
+            return Ok(refusal);
+        }
         note(self.link.shared().options.observer.as_ref(), Step::Done(self.kind));
         Err(Error::Timeout { after: deadline.timeout })
     }

@@ -151,7 +151,11 @@ impl Wire {
                 Ok(_) => {}
                 Err(error) if is_not_now(&error) => return false,
                 Err(error) => {
-                    self.end(Loss::from_io(error));
+                    match Loss::from_io(error) {
+                        // The last replies and the server's reason are still to be read.
+                        Loss::Closed => {}
+                        loss => self.end(loss),
+                    }
                     return true;
                 }
             }
@@ -173,9 +177,10 @@ impl Wire {
 /// Reads and writes until the connection ends.
 async fn drive(wire: Arc<Wire>, mut inbox: Inbox, mut liveness: Liveness) {
     while wire.shared.mux().is_usable() {
-        let unsent = wire.shared.mux().has_unsent();
+        // A closed socket is always writable, and waiting for that would never yield.
+        let is_full = !wire.write();
         let interest =
-            if unsent { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
+            if is_full { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
         let event = tokio::select! {
             ready = wire.stream.ready(interest) => Some(ready),
             () = wire.nudged.notified() => None,
@@ -193,7 +198,6 @@ async fn drive(wire: Arc<Wire>, mut inbox: Inbox, mut liveness: Liveness) {
             Some(Err(error)) => return wire.end(Loss::from_io(error)),
             _ => {}
         }
-        wire.write();
     }
 }
 
@@ -227,10 +231,7 @@ fn check_alive(wire: &Wire, inbox: &mut Inbox, liveness: &mut Liveness) {
     }
     match liveness.look() {
         Verdict::End(silence) => wire.end(Loss::Silent(silence)),
-        Verdict::Ping => {
-            wire.shared.mux().tell(&Request::Ping);
-            wire.write();
-        }
+        Verdict::Ping => wire.shared.mux().tell(&Request::Ping),
         Verdict::Wait => {}
     }
 }

@@ -15,8 +15,10 @@ mod waiting;
 
 use std::task::Waker;
 
+use ringway_protocol::code::GOING_DOWN;
 use ringway_protocol::frame::{Frame, Kind, REPLY};
 use ringway_protocol::limits::CHUNK_BYTES_MAX;
+use ringway_protocol::reply::CLEAN_GOODBYE;
 use ringway_protocol::request::{Range, WITHDRAWAL_VERSION};
 use ringway_protocol::{LeaseId, QueueId, Reply, Request, SubscriptionId};
 
@@ -74,6 +76,8 @@ pub(crate) struct Mux {
     /// How many slots have `is_woken`.
     woken: usize,
     loss: Option<Loss>,
+    /// Whether the server has said that each request without a reply can be sent again.
+    has_clean_end: bool,
 }
 
 impl Mux {
@@ -127,7 +131,7 @@ impl Mux {
         let slot = &mut self.slots[index];
         slot.phase = Phase::Free;
         slot.generation = (slot.generation + 1) & (u32::MAX >> SLOT_BITS);
-        (slot.waker, slot.place) = (None, None);
+        (slot.waker, slot.place, slot.is_put_off) = (None, None, false);
         slot.pushed.clear();
         self.free.push(index as u32);
     }
@@ -178,6 +182,7 @@ impl Mux {
         let header = arrived.frame().header;
         let number = header.request;
         if header.kind == GOODBYE {
+            self.has_clean_end = header.stream == CLEAN_GOODBYE;
             return Err(goodbye(arrived.frame()));
         }
         if number == NO_CALLER {
@@ -192,7 +197,12 @@ impl Mux {
         let answers = header.kind == slot.kind as u8 | REPLY;
         match slot.phase {
             Phase::Waiting if answers => {
+                slot.is_put_off = header.code == GOING_DOWN.code as u16
+                    && arrived.frame().body == GOING_DOWN.sentence.as_bytes();
                 arrived.keep(&mut slot.reply);
+                if slot.is_put_off {
+                    return Ok(None);
+                }
                 slot.phase = Phase::Answered;
                 Ok(slot.wake(&mut self.woken))
             }
@@ -287,7 +297,8 @@ impl Mux {
             let Some(loss) = &self.loss else { return Ok(None) };
             // A request that is being sent right now may have arrived.
             let under_way = self.queued - self.outbox.len() as u64;
-            let error = loss.error(slot.end <= if self.sending { under_way } else { self.sent });
+            let is_sent = slot.end <= if self.sending { under_way } else { self.sent };
+            let error = loss.error(is_sent && !slot.is_put_off && !self.has_clean_end);
             self.set_free(index);
             return Err(error);
         }
@@ -299,6 +310,22 @@ impl Mux {
             self.set_free(index);
         }
         Ok(Some(reply))
+    }
+
+    /// Lets the refusal of a stopping server be the reply, since the caller waits no longer for the
+    /// next connection. Returns false if there is no such refusal.
+    pub fn accept_refusal(&mut self, ticket: Ticket) -> bool {
+        let index = self.index(ticket);
+        let slot = &mut self.slots[index];
+        if slot.is_put_off {
+            slot.phase = Phase::Answered;
+        }
+        slot.is_put_off
+    }
+
+    /// Whether the server has ended the connection on purpose, and has left no outcome unknown.
+    pub fn has_clean_end(&self) -> bool {
+        self.has_clean_end
     }
 
     /// Keeps the buffer of a reply for the next one.
@@ -315,7 +342,7 @@ impl Mux {
         let index = self.index(ticket);
         let slot = &mut self.slots[index];
         slot.waker = None;
-        if self.loss.is_some() {
+        if self.loss.is_some() || slot.is_put_off {
             return self.set_free(index);
         }
         if slot.phase == Phase::Waiting {

@@ -86,7 +86,7 @@ impl Node {
         let is_late = self.now >= at + if is_owed { LAST_REPLY_TICKS } else { PARTING_TICKS };
         let have_parted = sharers.iter().all(|it| it.has_parted || !self.is_reachable(it.id));
         // An offer that no layout uses has no clients.
-        if have_ended || have_parted || is_late || self.is_offering() {
+        if have_ended || have_parted && !is_owed || is_late || self.is_offering() {
             // The next layout needs new offers of the other hosts, so it cannot tell them of this.
             if let Some(layout) = self.known.layout.take().filter(|it| !it.leads.is_empty()) {
                 let over = Layout { is_ending: true, is_over: true, ..layout };

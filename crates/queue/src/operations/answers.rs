@@ -204,6 +204,16 @@ impl Store {
         }
     }
 
+    /// See [`Stores::owes_outcome`](crate::stores::Stores::owes_outcome).
+    pub(crate) fn owes_outcome(&self, peer: AskerName) -> bool {
+        self.waits.of_asker(peer).any(|slot| {
+            matches!(
+                self.waits[slot].asks,
+                Asks::Purge(_) | Asks::Event(Sleep { is_wait: false, .. })
+            )
+        })
+    }
+
     /// Returns true if a connection has waiting requests or uploads here.
     pub(crate) fn has_peer(&self, peer: AskerName) -> bool {
         self.waits.latest_of(peer).is_some() || self.segments.blobs.uploaders().contains_key(&peer)

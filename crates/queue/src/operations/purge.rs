@@ -95,6 +95,13 @@ impl Store {
         }
     }
 
+    /// Completes all purges, however long that takes, so that a stopping server can answer them.
+    pub fn finish_all_purges(&mut self) {
+        while !self.purges.is_empty() {
+            self.go_on_purging();
+        }
+    }
+
     /// Forgets the request that waits for a purge, because its connection has ended. The purge
     /// continues.
     pub(crate) fn forget_purge(&mut self, wait: u32) {

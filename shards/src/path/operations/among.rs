@@ -56,6 +56,7 @@ use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::options::OPTIONS_BYTES;
 use ringway_protocol::record;
 use ringway_protocol::reply::{self, Published};
+use ringway_protocol::request::Put;
 use ringway_protocol::{
     Code, Frame, Header, Kind, Level, QueueId, QueueOptions, Records, Rejection, SpreadOrder,
     SubscriptionId, frame,
@@ -423,8 +424,8 @@ fn store_scattered(
     let mut published = Published { matched, stored: 0, refused: 0, level: Level::Replicated };
     let user = asker.origin.identity.user;
     while !queues.is_empty() {
-        match performer.enqueue(user, QueueId(queues.u64()?), records) {
-            Ok(_) => {
+        match performer.admit_share(user, &Put::new(QueueId(queues.u64()?), records)) {
+            Ok(()) => {
                 published.stored += 1;
                 published.level = published.level.min(performer.last_level());
             }

@@ -7,7 +7,7 @@ use ringway_protocol::request::{Producer, Put};
 use ringway_protocol::{Code, Kind, Permission, QueueId, Record, Records, Rejection, Tags};
 use ringway_workflows::{Refused, names_step};
 
-use super::Performer;
+use super::{DRAINING, Performer};
 use crate::origin::UserId;
 use crate::queue::OWNER_REFUSED;
 use crate::users::{Gate, Happened};
@@ -31,7 +31,18 @@ impl Performer {
         user: UserId,
         put: &Put<'_>,
     ) -> Result<Option<Vec<u8>>, Rejection> {
-        self.may_add_to(put.queue)?;
+        if self.draining { Err(DRAINING) } else { self.check_share(user, put) }
+    }
+
+    /// Checks one queue's share of a put that another shard has admitted. A drain that has begun
+    /// since then does not refuse it, because the client could not send only that share again.
+    #[inline(always)]
+    pub(super) fn check_share(
+        &self,
+        user: UserId,
+        put: &Put<'_>,
+    ) -> Result<Option<Vec<u8>>, Rejection> {
+        self.may_store_in(put.queue)?;
         if self.now.ns < self.room.checks_starts_ns {
             self.check_starts(put)?;
         }

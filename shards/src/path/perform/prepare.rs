@@ -7,7 +7,7 @@ use ringway_protocol::request::Put;
 use ringway_protocol::{Frame, Header, Kind, Level, QueueId, Records, Rejection, Request};
 
 use super::owners::owned;
-use super::{Asker, Performed, Performer};
+use super::{Asker, DRAINING, Performed, Performer};
 use crate::origin::UserId;
 use crate::path::operations::among::answer;
 use crate::world::Outgoing;
@@ -17,7 +17,13 @@ impl Performer {
     /// never waits for room. The result is in `self.stored`.
     #[inline]
     fn admit(&mut self, user: UserId, put: &Put<'_>) -> Result<(), Rejection> {
-        let records = self.check_put(user, put)?;
+        if self.draining { Err(DRAINING) } else { self.admit_share(user, put) }
+    }
+
+    /// Like [`Performer::admit`], for one queue of a publish.
+    #[inline]
+    pub fn admit_share(&mut self, user: UserId, put: &Put<'_>) -> Result<(), Rejection> {
+        let records = self.check_share(user, put)?;
         let put = &records.as_ref().map_or(Ok(*put), |records| owned(put, records))?;
         self.stores.of(put.queue).put_at_once(put, self.now, &mut self.stored)?;
         self.note_put(put);
@@ -83,7 +89,7 @@ impl Performer {
         let header = Header { kind: Kind::Put as u8, ..frame.header };
         let prepared = match Request::decode(Frame { header, ..frame }) {
             Ok(Request::Put(put)) => {
-                self.check_put(asker.origin.identity.user, &put).and_then(|it| {
+                self.check_share(asker.origin.identity.user, &put).and_then(|it| {
                     let put = it.as_ref().map_or(Ok(put), |records| owned(&put, records))?;
                     self.stores.of(put.queue).prepare(&put, self.now)
                 })

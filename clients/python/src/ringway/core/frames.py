@@ -25,6 +25,7 @@ class Frame:
     code: int
     request: int
     body: bytes
+    stream: int = 0
 
 
 def frame(kind: int, request: int, body: bytes = b"", stream: int = 0) -> bytes:
@@ -49,7 +50,7 @@ class FrameReader:
         at = 0
         try:
             while len(held) - at >= HEADER.size:
-                length, kind, _, code, _, request = HEADER.unpack_from(held, at)
+                length, kind, _, code, stream, request = HEADER.unpack_from(held, at)
                 if length > FRAME_BYTES_MAX:
                     raise ProtocolBroken(f"a frame of {length} bytes is longer than allowed")
                 end = at + HEADER.size + length
@@ -57,6 +58,6 @@ class FrameReader:
                     break
                 body = bytes(held[at + HEADER.size : end])
                 at = end
-                yield Frame(kind, code, request, body)
+                yield Frame(kind, code, request, body, stream)
         finally:
             del held[:at]

@@ -30,6 +30,7 @@ from ringway.errors import (
     ConnectFailed,
     ConnectionLost,
     DeadlineExceeded,
+    Draining,
     Fate,
     NotRingway,
     ProtocolBroken,
@@ -44,8 +45,13 @@ from ringway.errors import (
 from ringway.version import VERSION
 
 T = TypeVar("T")
-PAUSE, PAUSE_MAX = 0.05, 5.0
-"""Seconds before the first attempt to connect again, and the limit of its doubling."""
+PAUSE, PAUSE_MAX = 0.05, 1.0
+"""Seconds before the first attempt to connect again, and the limit of its doubling. That leaves a
+pool several attempts in the 5 s for which its leases outlive a restart."""
+CLEAN_GOODBYE = 1
+"""The stream of a goodbye after which each request without a reply can be sent again."""
+GOING_DOWN = b"the server is going down"
+"""The sentence with which a stopping server refuses a request. It ends the connection later."""
 WRITE_BYTES = 262_144
 """Bytes after which no further request is added to a write."""
 SLEEPING_MAX = 2048
@@ -120,6 +126,9 @@ class Link:
         self._failures = 0
         self._heard = 0.0
         self._goodbye: tuple[int, str] | None = None
+        self._has_clean_end = False
+        self._put_off: set[Ticket] = set()
+        """Requests that a stopping server has refused. They stay in flight until its end."""
         self._fence: Ticket | None = None
         self._abilities = abilities or Abilities()
 
@@ -160,7 +169,7 @@ class Link:
 
     def expects_reply(self, partition: int) -> bool:
         """Whether a partition has a request in flight that the server answers without a wait."""
-        sent = (ticket.request for ticket in self.flight.values())
+        sent = (ticket.request for ticket in self.flight.values() if ticket not in self._put_off)
         return any(it.partition == partition and not (it.wait or it.sleeps) for it in sent)
 
     def holds(self, ticket: Ticket) -> bool:
@@ -171,6 +180,10 @@ class Link:
         """Notes a new connection. Returns the greeting to send."""
         self._reader, self._first, self._goodbye = FrameReader(), b"", None
         self._greeted, self._heard = True, now
+        return self.greet()
+
+    def greet(self) -> bytes:
+        """The first frame of a connection."""
         stream = 0 if self.shard is None else self.shard + 1
         stream |= CLIENT | (OPTIONAL if self.first else 0)
         return frame(Kind.GREET, GREETING_NUMBER, requests.greet(self._token).body, stream)
@@ -184,6 +197,7 @@ class Link:
         for one in self._reader.feed(data):
             if one.kind == GOODBYE:
                 self._goodbye = one.code, one.body.decode("utf-8", "replace")
+                self._has_clean_end = one.stream == CLEAN_GOODBYE
                 if self.greeting is None:
                     raise self._turned_away(one)
             elif self.greeting is None:
@@ -199,7 +213,7 @@ class Link:
         """The data to send now. Call this again after it was written, since there may be more."""
         if self.greeting is None or self._goodbye:
             return b""
-        room = self.greeting.requests_in_flight_max - len(self.pushes)
+        room = self.greeting.requests_in_flight_max - len(self.pushes) + len(self._put_off)
         # Requests that wait at the server must leave room for other requests.
         waits_max = self.greeting.requests_in_flight_max // 2
         frames: list[bytes] = []
@@ -280,13 +294,15 @@ class Link:
             self._abilities.finish, blamed = False, []
             for ticket in finishes:
                 ticket.sendings -= 1
-        for ticket in self.flight.values():
+        for ticket in sorted(self.flight.values(), key=lambda it: it not in self._put_off):
+            if self._has_clean_end and not ticket.request.sleeps and ticket not in self._put_off:
+                ticket.sendings -= 1
             if ticket in blamed or not ticket.may_be_sent(now):
                 ticket.fail(self._fate_unknown(blamed == [ticket], error))
             else:
                 again.append(ticket)
         self.flight, self.pushes, self._waits, self._fence = {}, {}, 0, None
-        self._sleeping = 0
+        self._sleeping, self._put_off, self._has_clean_end = 0, set(), False
         self.waiting.extendleft(reversed(again))
         if never_worked:
             self._failures += 1
@@ -296,6 +312,8 @@ class Link:
         """Ends a request whose deadline has passed."""
         if ticket.sendings:
             ticket.fail(DeadlineExceeded("no answer within the deadline", Fate.UNKNOWN))
+        elif ticket in self._put_off:
+            ticket.fail(Draining(GOING_DOWN.decode()))
         elif self.greeting:
             ticket.fail(DeadlineExceeded("the connection had no room within the deadline"))
         else:
@@ -447,6 +465,11 @@ class Link:
             self.submit_first([ticket])
             return
         if one.code:
+            if one.code == Code.DRAINING and one.body == GOING_DOWN and not ticket.waiter.done():
+                ticket.sendings -= 1
+                self._put_off.add(ticket)
+                self.flight[one.request] = ticket
+                return
             refused = refusal(one.code, one.body.decode("utf-8", "replace"))
             if ticket.sendings > 1:
                 # A refused repeat does not show whether the first attempt was carried out.

@@ -125,6 +125,7 @@ class Ticket:
     timer: Timer | None = None
     first_sent: float | None = None
     sendings: int = 0
+    """How often it was sent, without the times that are known to have had no effect."""
     is_fence: bool = False
     """Whether later requests wait for its reply."""
     is_withdrawn: bool = False
@@ -132,7 +133,7 @@ class Ticket:
 
     def may_be_sent(self, now: float) -> bool:
         """Whether it can be sent without the risk of taking effect twice."""
-        if self.first_sent is None:
+        if self.first_sent is None or not self.sendings:
             return True
         return now - self.first_sent < self.request.repeat_for
 

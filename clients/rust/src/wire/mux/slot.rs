@@ -50,6 +50,9 @@ pub(super) struct Slot {
     pub waker: Option<Waker>,
     /// Whether the waiting thread was woken and has not called `leave` yet.
     pub is_woken: bool,
+    /// Whether a stopping server has refused the request. It then waits for the end of the
+    /// connection, like one that was not sent.
+    pub is_put_off: bool,
     /// The reply, header and body. The buffer is reused.
     pub reply: Vec<u8>,
     /// Where the end of the reply goes, if that is a chunk.
@@ -96,6 +99,7 @@ impl Default for Slot {
             end: 0,
             waker: None,
             is_woken: false,
+            is_put_off: false,
             reply: Vec::new(),
             place: None,
             pushed: VecDeque::new(),
