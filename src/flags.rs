@@ -118,6 +118,11 @@ pub struct Flags {
     #[serde(skip)]
     cluster_secret_file: Option<PathBuf>,
 
+    /// File with the cluster's earlier secret, which counts too while hosts change to a new one
+    #[arg(long, value_name = "FILE", env = "RINGWAY_CLUSTER_EARLIER_SECRET_FILE")]
+    #[serde(skip)]
+    cluster_earlier_secret_file: Option<PathBuf>,
+
     /// Number of shards, or auto for one on each CPU but two, as far as the limits of the host
     /// allow [default: auto]
     #[arg(long, value_name = "N|auto", env = "RINGWAY_SHARDS")]
@@ -317,6 +322,7 @@ impl Flags {
             (&self.client_ca, &mut settings.client_ca),
             (&self.data, &mut settings.data),
             (&self.cluster_secret_file, &mut settings.cluster_secret_file),
+            (&self.cluster_earlier_secret_file, &mut settings.cluster_earlier_secret_file),
             (&self.token_file, &mut settings.token_file),
             (&self.users, &mut settings.users),
             (&self.audit_log, &mut settings.audit_log),

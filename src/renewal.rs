@@ -3,11 +3,12 @@
 //! Tools that renew certificates rarely send a signal, and they write several files one after the
 //! other or switch a link. So one thread looks at the files each second, and at once after SIGHUP.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use ringway_gateway::resources::Monitor;
 use ringway_protocol::Rejection;
@@ -21,6 +22,10 @@ use crate::users::Users;
 
 /// How often the files are looked at.
 const LOOK: Duration = Duration::from_secs(1);
+/// How often a host of a cluster looks for tokens that other hosts have revoked.
+const LOOK_AT_CLUSTER: Duration = Duration::from_millis(100);
+/// Stands for the users of a host that has no file of them.
+const NO_USERS_HASH: u64 = 1;
 
 /// What differs between two versions of a file: its device, inode, size and time of change. The
 /// last one also shows new permissions.
@@ -70,6 +75,8 @@ pub struct Renewal {
     pub users: Option<Users>,
     /// It is told of files that cannot be loaded, since these would also prevent the next start.
     pub monitor: Monitor,
+    /// In a cluster: the revocations that the server has applied.
+    pub revoked: Option<BTreeSet<u64>>,
 }
 
 impl Renewal {
@@ -79,6 +86,7 @@ impl Renewal {
         replace_users: impl Fn(&[User]) -> Result<(), Rejection> + Send,
         serve: impl FnOnce(&dyn Fn()) -> R,
     ) -> R {
+        self.monitor.note_users_hash(NO_USERS_HASH);
         if self.certificates.is_none() && self.users.is_none() {
             return serve(&|| {
                 notice(
@@ -89,15 +97,21 @@ impl Renewal {
         let (request, requests) = mpsc::channel();
         std::thread::scope(|scope| {
             scope.spawn(move || {
-                let mut warned = None;
+                let (mut warned, mut looked) = (None, Instant::now());
+                let pause = if self.revoked.is_some() { LOOK_AT_CLUSTER } else { LOOK };
+                self.warn(&mut warned);
                 loop {
-                    self.warn(&mut warned);
-                    let woken = requests.recv_timeout(LOOK);
+                    self.share_revocations(&replace_users);
+                    let woken = requests.recv_timeout(pause);
                     if woken == Err(RecvTimeoutError::Disconnected) {
                         return;
                     }
-                    self.renew_certificates(woken.is_ok());
-                    self.renew_users(woken.is_ok(), &replace_users);
+                    if woken.is_ok() || looked.elapsed() >= LOOK {
+                        looked = Instant::now();
+                        self.renew_certificates(woken.is_ok());
+                        self.renew_users(woken.is_ok(), &replace_users);
+                        self.warn(&mut warned);
+                    }
                 }
             });
             let served = serve(&|| _ = request.send(()));
@@ -127,6 +141,20 @@ impl Renewal {
         }
     }
 
+    /// Tells the cluster the revocations of the file, and applies those of other hosts.
+    fn share_revocations(&mut self, replace: impl Fn(&[User]) -> Result<(), Rejection>) {
+        let (Some(users), Some(applied)) = (&self.users, &mut self.revoked) else { return };
+        self.monitor.note_users_hash(users.hash);
+        self.monitor.note_revoked(users.revoked.iter().copied());
+        let revoked = self.monitor.revoked();
+        if revoked.len() > applied.len() {
+            if let Err(why) = replace(&users.without(&revoked)) {
+                log::error!("revoked tokens stay valid on this host: {}", why.sentence);
+            }
+            *applied = revoked;
+        }
+    }
+
     fn renew_users(
         &mut self,
         is_requested: bool,
@@ -134,9 +162,10 @@ impl Renewal {
     ) {
         let Some(users) = &mut self.users else { return };
         if is_requested || users.have_changed() {
-            let replaced = users.read().and_then(|users| {
+            let replaced = users.read().and_then(|_| {
+                let users = users.without(&self.monitor.revoked());
                 replace(&users).map_err(|why| why.sentence.to_owned())?;
-                Ok(several(users.len() as u64, "user"))
+                Ok(several(users.chunk_by(|a, b| a.name == b.name).count() as u64, "user"))
             });
             self.monitor.note_users(replaced.is_ok());
             match replaced {

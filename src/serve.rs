@@ -159,7 +159,9 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     }
     let announced = announce(&server, settings.data.as_deref(), config.port_file.as_deref())?;
     supervisor::tell(NotifyState::Ready);
-    let renewal = Renewal { files, certificates, users: config.users, monitor: config.monitor };
+    let revoked = matches!(server, Server::OfCluster(_)).then(Default::default);
+    let renewal =
+        Renewal { files, certificates, users: config.users, monitor: config.monitor, revoked };
     let signal = supervisor::watch(
         |time| server.answers(time),
         || renewal.follow(|users| server.replace_users(users), |reload| stop.wait(reload)),

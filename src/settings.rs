@@ -79,6 +79,7 @@ pub struct Settings {
     pub cluster_hosts: String,
     pub cluster_zone: String,
     pub cluster_secret_file: Option<PathBuf>,
+    pub cluster_earlier_secret_file: Option<PathBuf>,
     pub port_file: Option<PathBuf>,
     pub driver: String,
     pub accept_known_bad_kernel: bool,
@@ -143,6 +144,7 @@ impl Default for Settings {
             cluster_hosts: String::new(),
             cluster_zone: String::new(),
             cluster_secret_file: None,
+            cluster_earlier_secret_file: None,
             port_file: None,
             driver: "auto".to_owned(),
             accept_known_bad_kernel: false,
@@ -195,10 +197,18 @@ impl Settings {
             }
             Err(_) => true,
         };
-        [cert, key, client_ca, token_file, users, cluster_secret_file]
-            .into_iter()
-            .flatten()
-            .any(is_missing)
+        [
+            cert,
+            key,
+            client_ca,
+            token_file,
+            users,
+            cluster_secret_file,
+            &self.cluster_earlier_secret_file,
+        ]
+        .into_iter()
+        .flatten()
+        .any(is_missing)
     }
 
     /// The settings as the configuration file that would set them; the token is never shown.
@@ -281,6 +291,7 @@ mod tests {
             audit_log: Some(PathBuf::new()),
             otlp: Some(String::new()),
             cluster_secret_file: Some(PathBuf::new()),
+            cluster_earlier_secret_file: Some(PathBuf::new()),
             ..Settings::default()
         });
         let known = known.expect("plain values");

@@ -11,12 +11,12 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand};
 use ringway_shards::users::{hash, random};
 use serde_json::json;
-use toml_edit::DocumentMut;
+use toml_edit::{Array, DocumentMut, Item, TableLike, Value, value};
 
 use crate::failure::{Failure, Outcome};
 use crate::output::{documented, print_line, print_rows};
 use crate::units::{Size, Span, count};
-use crate::users::{self, Entry, Users};
+use crate::users::{self, Entry, REVOKED, Users};
 use crate::{terminal, text, values};
 
 const EXAMPLES: &str = "\
@@ -24,6 +24,8 @@ Examples:
   ringway token create shop --put orders --users users.toml > shop.token
   ringway token create worker --take orders --put results --expires 90d --users users.toml
   ringway token ls --users users.toml
+  ringway token rotate shop --users users.toml > shop.token
+  ringway token revoke shop --earlier --users users.toml
   ringway token revoke shop --users users.toml
 
 A server that was started with --users users.toml knows each change after a second.";
@@ -47,11 +49,20 @@ enum Verb {
     /// Add a user, and print its token, which is stored nowhere else
     #[command(after_help = EXAMPLES)]
     Create(Box<CreateArguments>),
+    /// Print a new token for a user; the earlier one works until `revoke --earlier`
+    #[command(after_help = EXAMPLES)]
+    Rotate {
+        /// Name of the user
+        name: String,
+    },
     /// Remove a user; its connections end
     #[command(after_help = EXAMPLES)]
     Revoke {
         /// Name of the user
         name: String,
+        /// Keep the user, and revoke only the token that it had before `rotate`
+        #[arg(long)]
+        earlier: bool,
     },
     /// List the users
     #[command(after_help = EXAMPLES)]
@@ -124,24 +135,19 @@ pub fn run(arguments: &TokenArguments) -> Outcome {
     })?;
     match &arguments.verb {
         Verb::Create(wanted) => create(path, wanted),
-        Verb::Revoke { name } => revoke(path, name),
+        Verb::Rotate { name } => rotate(path, name),
+        Verb::Revoke { name, earlier } => revoke(path, name, *earlier),
         Verb::Ls { json } => documented(list(path, *json), *json),
     }
 }
 
 fn create(path: &Path, wanted: &CreateArguments) -> Outcome {
     let wrong = |error: String| Failure::usage(error, "see `ringway token create --help`");
-    let token = match wanted.certificate {
-        true => None,
-        false => {
-            let secret = random().map_err(|error| Failure::failed(error, "try again"))?;
-            Some(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(secret)))
-        }
-    };
+    let token = (!wanted.certificate).then(new_token).transpose()?;
     let digits = random().map_err(|error| Failure::failed(error, "try again"))?;
     let digits = String::from_iter(digits[..9].iter().map(|byte| format!("{byte:02X}")));
     let hashed = token.as_ref().filter(|_| !wanted.access_key);
-    let entry = Entry {
+    let mut entry = Entry {
         token: hashed.map(|token| users::write_hash(&hash(token.as_bytes()))),
         access_key: wanted.access_key.then(|| format!("RW{digits}")),
         secret: token.clone().filter(|_| wanted.access_key),
@@ -158,11 +164,16 @@ fn create(path: &Path, wanted: &CreateArguments) -> Outcome {
         bytes_per_second: wanted.bytes_per_second,
         stored_bytes: wanted.stored_bytes,
         connections: wanted.connections,
+        ..Entry::default()
     };
     let name = &wanted.name;
     entry.user(name).map_err(wrong)?;
     if path.exists() {
         check(path, "mend the file first")?;
+        let revoked = users::read(path).unwrap_or_default().revoked;
+        while wanted.certificate && entry.credential(name).is_ok_and(|it| revoked.contains(&it)) {
+            entry.generation += 1;
+        }
     }
     change(path, |document| {
         if document.contains_key(name) {
@@ -207,13 +218,68 @@ fn expiry(text: &str) -> Result<String, String> {
     users::time(text).map(|_| text.into())
 }
 
-fn revoke(path: &Path, name: &str) -> Outcome {
-    change(path, |document| match document.remove(name) {
-        Some(_) => Ok(()),
-        None => {
-            let remedy = "`ringway token ls` lists the users";
-            Err(Failure::failed(format!("there is no user '{name}'"), remedy))
+fn new_token() -> Result<String, Failure> {
+    let secret = random().map_err(|error| Failure::failed(error, "try again"))?;
+    Ok(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(secret)))
+}
+
+fn user_in<'a>(
+    document: &'a mut DocumentMut,
+    name: &str,
+) -> Result<&'a mut dyn TableLike, Failure> {
+    let user = document.get_mut(name).filter(|_| name != REVOKED).and_then(Item::as_table_like_mut);
+    let remedy = "`ringway token ls` lists the users";
+    user.ok_or_else(|| Failure::failed(format!("there is no user '{name}'"), remedy))
+}
+
+fn rotate(path: &Path, name: &str) -> Outcome {
+    check(path, "mend the file first")?;
+    let token = new_token()?;
+    change(path, |document| {
+        let user = user_in(document, name)?;
+        if user.contains_key("earlier_token") {
+            let remedy = "revoke the earlier one with `ringway token revoke --earlier`";
+            return Err(Failure::failed(format!("'{name}' has two tokens already"), remedy));
         }
+        let new = value(users::write_hash(&hash(token.as_bytes())));
+        let earlier = user.insert("token", new).ok_or_else(|| {
+            let remedy = "create a second user, switch the clients, and revoke the first";
+            Failure::failed(format!("'{name}' has a certificate or an access key"), remedy)
+        })?;
+        user.insert("earlier_token", earlier);
+        Ok(())
+    })?;
+    print_line(token)
+}
+
+/// Removes a user or its earlier token, and lists the hashes as revoked. This also works in a file
+/// with mistakes, so that no mistake delays a revocation.
+fn revoke(path: &Path, name: &str, only_earlier: bool) -> Outcome {
+    change(path, |document| {
+        let user = user_in(document, name)?;
+        let text = |key| user.get(key).and_then(Item::as_str).map(str::to_owned);
+        let generation = user.get("generation").and_then(Item::as_integer).unwrap_or(0) as u32;
+        let entry =
+            Entry { token: text("token"), secret: text("secret"), generation, ..Entry::default() };
+        let mut hashes = Vec::from_iter(text("earlier_token"));
+        if !only_earlier {
+            hashes.extend(entry.credential(name).map(|hash| users::write_hash(&hash)));
+            document.remove(name);
+        } else if user.remove("earlier_token").is_none() {
+            let remedy = "`ringway token rotate` gives it a new token";
+            return Err(Failure::failed(format!("'{name}' has no earlier token"), remedy));
+        }
+        let table = document.entry(REVOKED).or_insert_with(toml_edit::table).as_table_like_mut();
+        let list = table.map(|it| it.entry("hashes").or_insert(value(Array::new())));
+        let list = list.and_then(Item::as_array_mut).ok_or_else(|| {
+            Failure::usage(format!("'{REVOKED}' has no list of hashes"), "mend the file first")
+        })?;
+        for hash in hashes {
+            list.push_formatted(Value::from(hash).decorated("\n    ", ""));
+        }
+        list.set_trailing_comma(true);
+        list.set_trailing("\n");
+        Ok(())
     })?;
     check(path, "the user was removed, but a server keeps its old users until this is mended")
 }
@@ -275,13 +341,13 @@ fn change(path: &Path, edit: impl FnOnce(&mut DocumentMut) -> Outcome) -> Outcom
 
 fn list(path: &Path, as_json: bool) -> Outcome {
     let users =
-        users::read(path).map_err(|error| Failure::usage(error, "name the server's file"))?;
+        users::read(path).map_err(|error| Failure::usage(error, "name the server's file"))?.users;
     check(path, "mend the file: a server refuses it")?;
     if as_json {
         let user = |(name, entry): (&String, &Entry)| {
             let mut user = serde_json::to_value(entry).expect("plain values");
             user["name"] = json!(name);
-            for hidden in ["token", "secret"] {
+            for hidden in ["token", "earlier_token", "secret"] {
                 user.as_object_mut().and_then(|user| user.remove(hidden));
             }
             user

@@ -1,7 +1,7 @@
 //! The file of the users of a server: what `ringway token` writes, and `ringway serve` reads again
 //! whenever it changes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -16,6 +16,9 @@ use crate::units::Size;
 use crate::{text, values};
 
 const HASH: &str = "sha256:";
+/// The table of the file that is no user. It lists revoked tokens, so that a cluster can tell a
+/// revocation from a file that is incomplete for a moment.
+pub const REVOKED: &str = "revoked tokens";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Bytes of the longest name of a user.
 const NAME_BYTES_MAX: usize = 100;
@@ -29,6 +32,9 @@ pub struct Entry {
     /// The hash of the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
+    /// The hash of the token before the last rotation, until that is revoked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub earlier_token: Option<String>,
     /// The id of an access key for SQS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_key: Option<String>,
@@ -38,6 +44,9 @@ pub struct Entry {
     /// Whether a client certificate with the user's name is used instead of a token.
     #[serde(skip_serializing_if = "is_default")]
     pub certificate: bool,
+    /// Tells a user with a certificate from revoked ones of its name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub generation: u32,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub put: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -59,6 +68,9 @@ pub struct Entry {
     pub stored_bytes: Size,
     #[serde(skip_serializing_if = "is_default")]
     pub connections: u32,
+    /// Only in the table [`REVOKED`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hashes: Vec<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -73,6 +85,9 @@ impl Default for Entry {
     fn default() -> Self {
         Self {
             token: None,
+            earlier_token: None,
+            generation: 0,
+            hashes: Vec::new(),
             access_key: None,
             secret: None,
             certificate: false,
@@ -96,9 +111,21 @@ impl Entry {
         self.expires.as_deref().map(time).transpose().map_err(|why| format!("expires: {why}"))
     }
 
+    /// The hash by which the token, the secret or the certificate of the user is revoked.
+    pub fn credential(&self, name: &str) -> Result<TokenHash, String> {
+        match (&self.token, &self.secret) {
+            (Some(token), _) => read_hash(token),
+            (_, Some(secret)) => Ok(hash(secret.as_bytes())),
+            _ => Ok(hash(format!("certificate {} {name}", self.generation).as_bytes())),
+        }
+    }
+
     /// The user as the server needs it.
     pub fn user(&self, name: &str) -> Result<User, String> {
         check_name(name)?;
+        if name == REVOKED || !self.hashes.is_empty() {
+            return Err(format!("the table '{REVOKED}' is no user, and only it has 'hashes'"));
+        }
         let token = self.token.as_deref().map(read_hash).transpose()?;
         let is_id = |id: &str| !id.is_empty() && id.bytes().all(|it| it.is_ascii_alphanumeric());
         let token = match (&self.access_key, &self.secret, token) {
@@ -179,11 +206,27 @@ pub fn time(text: &str) -> Result<SystemTime, String> {
     day.or_else(|_| values::moment(text)).map_err(|why| format!("{why}, or a day like 2027-01-31"))
 }
 
-/// Reads all users of a file. The error is a sentence that names the file.
-pub fn read(path: &Path) -> Result<BTreeMap<String, Entry>, String> {
+/// The content of a file.
+#[derive(Default)]
+pub struct Listed {
+    pub users: BTreeMap<String, Entry>,
+    pub revoked: BTreeSet<TokenHash>,
+}
+
+/// Reads a file. The error is a sentence that names it.
+pub fn read(path: &Path) -> Result<Listed, String> {
     let shown = path.display();
     let text = text::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
-    values::file::read(&text).map_err(|why| format!("{shown}, {why}"))
+    let mut users: BTreeMap<String, Entry> =
+        values::file::read(&text).map_err(|why| format!("{shown}, {why}"))?;
+    let hashes = users.remove(REVOKED).unwrap_or_default().hashes;
+    let revoked = hashes.iter().map(|hash| read_hash(hash)).collect::<Result<_, _>>();
+    Ok(Listed { users, revoked: revoked.map_err(|why| format!("{shown}: '{REVOKED}': {why}"))? })
+}
+
+/// Shortens a hash to what the hosts of a cluster tell each other.
+fn short(hash: &TokenHash) -> u64 {
+    u64::from_le_bytes(*hash.first_chunk().expect("a hash is longer"))
 }
 
 /// The users of a file for a server that runs.
@@ -195,6 +238,12 @@ pub struct Users {
     /// When the next user expires.
     next: Option<SystemTime>,
     keys: AccessKeys,
+    /// The users of the last valid file, once for each [credential](Entry::credential).
+    valid: Vec<(u64, User)>,
+    /// The revocations of that file.
+    pub revoked: BTreeSet<u64>,
+    /// The same on all hosts whose files have the same users.
+    pub hash: u64,
 }
 
 /// What differs between two versions of a file.
@@ -207,7 +256,8 @@ fn state(path: &Path) -> Option<State> {
 
 impl Users {
     pub fn new(path: PathBuf) -> Self {
-        Self { path, seen: None, next: None, keys: AccessKeys::default() }
+        let (seen, next, keys, valid, revoked, hash) = Default::default();
+        Self { path, seen, next, keys, valid, revoked, hash }
     }
 
     /// Returns the access keys, which change whenever the file is read.
@@ -223,16 +273,21 @@ impl Users {
     /// Reads the users whose time has not run out.
     pub fn read(&mut self) -> Result<Vec<User>, String> {
         self.seen = state(&self.path);
-        let (now, mut users) = (SystemTime::now(), Vec::new());
-        let mut keys = HashMap::new();
+        let (now, mut valid, mut keys) = (SystemTime::now(), Vec::new(), HashMap::new());
         self.next = None;
-        for (name, entry) in read(&self.path)? {
+        let Listed { users, revoked } = read(&self.path)?;
+        let content = serde_json::to_vec(&users).expect("plain values");
+        for (name, entry) in users {
             let wrong = |error| format!("{}: user '{name}': {error}", self.path.display());
             let user = entry.user(&name).map_err(wrong)?;
             let expires_at = entry.expires_at().map_err(wrong)?;
             if expires_at.is_none_or(|at| at > now) {
                 self.next = self.next.into_iter().chain(expires_at).min();
-                users.push(user);
+                if let Some(earlier) = entry.earlier_token.as_deref().map(read_hash) {
+                    let earlier = earlier.map_err(wrong)?;
+                    valid.push((short(&earlier), User { token: Some(earlier), ..user.clone() }));
+                }
+                valid.push((short(&entry.credential(&name).map_err(wrong)?), user));
                 if let Some((id, secret)) = entry.access_key.zip(entry.secret)
                     && keys.insert(id, AccessKey { user: name.clone(), secret }).is_some()
                 {
@@ -241,13 +296,23 @@ impl Users {
             }
         }
         let quotas = Quotas::new(&[], 1).expect("there is no quota");
-        let shown = self.path.display();
+        let (shown, users) =
+            (self.path.display(), Vec::from_iter(valid.iter().map(|it| it.1.clone())));
         Registry::new(Some(&users), quotas).map_err(|why| format!("{shown}: {}", why.sentence))?;
         if !keys.is_empty() && fs::metadata(&self.path).is_ok_and(|it| it.mode() & 0o004 != 0) {
             log::warn!("all users of this host can read the secrets in {shown}: use chmod o-r");
         }
         self.keys.replace(keys);
-        Ok(users)
+        (self.valid, self.hash) = (valid, short(&hash(&content)));
+        self.revoked = revoked.iter().map(short).collect();
+        Ok(self.without(&BTreeSet::new()))
+    }
+
+    /// Returns the users that were last read, if neither the file nor others have revoked them.
+    pub fn without(&self, revoked: &BTreeSet<u64>) -> Vec<User> {
+        let counts =
+            |credential| !self.revoked.contains(credential) && !revoked.contains(credential);
+        self.valid.iter().filter(|it| counts(&it.0)).map(|it| it.1.clone()).collect()
     }
 }
 

@@ -3807,6 +3807,10 @@ pub struct ClusterStatus {
     /// The groups whose queues are not served, while the others are.
     #[prost(message, repeated, tag = "12")]
     pub absent_groups: ::prost::alloc::vec::Vec<AbsentGroup>,
+    /// How many more hosts may fail, in the worst Raft group. It counts only voters that have their
+    /// data, and is negative without a majority.
+    #[prost(int32, tag = "13")]
+    pub spare_hosts: i32,
 }
 /// A Raft group gets a host, loses one, or both.
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -3903,6 +3907,12 @@ pub struct ClusterMember {
     /// The addresses of members that are up, but whose messages do not reach it.
     #[prost(string, repeated, tag = "17")]
     pub unheard: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether all queues are still served if it stops now.
+    #[prost(bool, tag = "18")]
+    pub may_stop: bool,
+    /// Whether it has restarted three times in the last ten minutes.
+    #[prost(bool, tag = "19")]
+    pub restarts_often: bool,
 }
 /// Generated client implementations.
 pub mod cluster_service_client {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ringway_client::complete_address;
 use ringway_cluster::limits::GROUPS_MAX;
+use ringway_gateway::findings::safety;
 use ringway_gateway::proto::{ClusterMember, ClusterStatus};
 use serde_json::{Value, json};
 
@@ -36,6 +37,7 @@ Examples:
   ringway cluster init                                on the first host
   ringway cluster join FIRST                          on each other host
   ringway cluster ls                                  on any host
+  ringway cluster may-stop HOST                       before each restart
 
 Hosts that are started with --cluster-hosts need neither `init` nor `join`.
 A MEMBER is the address of a host's --cluster-listen; the port is 7310 unless it is named.
@@ -63,6 +65,12 @@ pub struct ClusterArguments {
 enum Verb {
     /// List the members with their roles, their lag, their disks and the partitions that they lead
     Ls,
+    /// Exit with 0 if all queues are still served when this member stops now, and else with 1
+    MayStop {
+        /// The member that is to stop
+        #[arg(value_parser = member_address)]
+        member: String,
+    },
     /// Create a cluster whose only member is this host; it keeps its queues
     Init,
     /// Let this host join a cluster; its data directory must be new
@@ -145,6 +153,14 @@ pub fn run(arguments: &ClusterArguments) -> Outcome {
     } else if !status.members.is_empty() {
         print_members(&status)?;
         print_moves(&status.moves)?;
+        let kind = match (status.groups, status.balanced) {
+            (1.., _) => "split",
+            (0, true) => "plain, balanced",
+            (0, false) => "plain",
+        };
+        if status.problem.is_empty() && status.absent_groups.is_empty() {
+            ringway_command::remark!("a {kind} cluster: {}", safety(&status));
+        }
         let (hosts, replicas) = (status.members.len(), status.replicas as usize);
         if hosts < replicas {
             ringway_command::remark!("groups have {hosts} of {replicas} copies until hosts join");
@@ -168,6 +184,7 @@ fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
     let has_leader = |status: &ClusterStatus| !status.leader.is_empty();
     match verb {
         Verb::Ls => server.status(),
+        Verb::MayStop { member } => may_stop(server.status()?, member),
         Verb::Init => wait(server, server.change("init", &json!({}))?, has_leader),
         Verb::Recover { accept_data_loss, without_lost_groups } => {
             let mut request = json!({ "accept_data_loss": accept_data_loss });
@@ -219,6 +236,21 @@ fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
                     && (replicas.is_none() || status.moves.is_empty())
             })
         }
+    }
+}
+
+/// Returns the status if a member may stop.
+fn may_stop(status: ClusterStatus, address: &str) -> Result<ClusterStatus, Failure> {
+    let is_needed = |it: &ClusterMember| it.address.eq_ignore_ascii_case(address) && !it.may_stop;
+    if !status.problem.is_empty() {
+        Err(Failure::failed(status.problem, http::MANUAL))
+    } else if roles(&status, address).is_empty() {
+        Err(Failure::failed(format!("{address} is no member"), "`ringway cluster ls` lists them"))
+    } else if status.members.iter().any(is_needed) {
+        let sentence = format!("{address} may not stop now: {}", safety(&status));
+        Err(Failure::failed(sentence, "`ringway status` says why"))
+    } else {
+        Ok(status)
     }
 }
 

@@ -39,6 +39,8 @@ fn findings(status: &ClusterStatus, member: &ClusterMember) -> Vec<String> {
     let mut all = Vec::from_iter(member.unheard.iter().map(broken));
     if member.sick {
         all.push(format!("{address} fails again and again; the last time, {last_failure}"));
+    } else if member.restarts_often {
+        all.push(format!("{address} restarts again and again"));
     }
     if status.balanced && member.reachable && member.rest_ms > 0 && member.partitions.is_empty() {
         let seconds = member.rest_ms.div_ceil(1_000);

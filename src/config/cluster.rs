@@ -1,5 +1,7 @@
 //! The settings of a cluster's host.
 
+use std::path::Path;
+
 use ringway_cluster::host::{Credentials, HostConfig};
 use ringway_cluster::limits::{MEMBERS_MAX, SECRET_BYTES_MIN, ZONE_BYTES_MAX};
 use ringway_gateway::Gateway;
@@ -24,7 +26,11 @@ pub fn check(
     let wrong =
         |sentence: &str, remedy| Failure::usage(format!("cluster_listen: {sentence}"), remedy);
     if settings.cluster_listen.is_empty() {
-        return match settings.cluster_secret_file {
+        return match settings
+            .cluster_secret_file
+            .as_ref()
+            .or(settings.cluster_earlier_secret_file.as_ref())
+        {
             Some(_) => Err(wrong("there is a secret for a cluster, but no address", "add one")),
             None if settings.cluster_hosts.trim().is_empty() => Ok(None),
             None => Err(wrong("there are cluster_hosts, but this host has no address", "add one")),
@@ -53,7 +59,13 @@ pub fn check(
             ));
         }
     };
-    let (secret, is_reached) = (secret(settings)?, !listen.ip().is_loopback());
+    let earlier =
+        secret("cluster_earlier_secret_file", settings.cluster_earlier_secret_file.as_deref())?;
+    let secret = secret("cluster_secret_file", settings.cluster_secret_file.as_deref())?;
+    if secret.is_empty() && !earlier.is_empty() {
+        return Err(wrong("there is an earlier secret, but no new one", MAKE_SECRET));
+    }
+    let is_reached = !listen.ip().is_loopback();
     let checks_clients =
         !plane.token.is_empty() || plane.users.is_some() || settings.client_ca.is_some();
     if secret.is_empty() && (checks_clients || (is_reached && !settings.insecure)) {
@@ -66,7 +78,10 @@ pub fn check(
         let remedy = "add --cert and --key, or accept that with --insecure";
         return Err(wrong("messages between hosts would not be encrypted", remedy));
     }
-    let credentials = Credentials::new(secret.as_bytes(), plane.certificates.clone());
+    let mut credentials = Credentials::new(secret.as_bytes(), plane.certificates.clone());
+    if !earlier.is_empty() {
+        credentials = credentials.with_earlier(earlier.as_bytes());
+    }
     let hosts = hosts(&settings.cluster_hosts, &format!("{name}:{}", listen.port()))?;
     let (zone, sizes) = (zone(&settings.cluster_zone)?, FileSizes::default());
     Ok(Some(HostConfig { listen, name, hosts, zone, credentials, sizes, gateway }))
@@ -116,11 +131,10 @@ pub fn is_exposed(host: &HostConfig, settings: &Settings) -> bool {
 }
 
 /// Line endings and spaces do not count, so the file may be copied with any editor.
-fn secret(settings: &Settings) -> Result<String, Failure> {
-    let Some(path) = &settings.cluster_secret_file else { return Ok(String::new()) };
-    let wrong = |why: String| {
-        Failure::usage(format!("cluster_secret_file: {}: {why}", path.display()), MAKE_SECRET)
-    };
+fn secret(setting: &str, path: Option<&Path>) -> Result<String, Failure> {
+    let Some(path) = path else { return Ok(String::new()) };
+    let wrong =
+        |why: String| Failure::usage(format!("{setting}: {}: {why}", path.display()), MAKE_SECRET);
     let text = text::read(path).map_err(|error| wrong(error.to_string()))?;
     let secret: String = text.split_whitespace().collect();
     if secret.len() < SECRET_BYTES_MIN {

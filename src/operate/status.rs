@@ -1,9 +1,10 @@
 //! `ringway status`: what needs attention.
 
+use std::io::ErrorKind;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use ringway_client::{Client, Code, Options};
+use ringway_client::{Client, Code, Error, Options};
 use ringway_command::remedy::failure;
 use ringway_operator::attention::Entry;
 use ringway_operator::overview::{self, Status};
@@ -43,7 +44,13 @@ pub struct StatusArguments {
 }
 
 pub fn run(arguments: &StatusArguments) -> Outcome {
-    let status = documented(read(arguments), arguments.json)?;
+    let mut status = documented(read(arguments), arguments.json)?;
+    let flags = arguments.server.flags();
+    for command in status.entries.iter_mut().filter_map(|entry| entry.command.as_mut()) {
+        // Users' texts are quoted, and an id that begins with a dash follows `--`.
+        let unquoted = command.split('\'').next().unwrap_or_default();
+        command.insert_str(unquoted.find(" -- ").unwrap_or(command.len()), &flags);
+    }
     if arguments.json {
         print_document(&json!(status))?;
     } else if status.entries.is_empty() {
@@ -75,7 +82,7 @@ fn read(StatusArguments { server, patience, json }: &StatusArguments) -> Result<
     let client = patience.connect(&options, |options| Client::connect(&server.address, options));
     match client.and_then(|client| now(overview::read(&Remote(&client), &survey))) {
         Ok(all) => Ok(all.status),
-        Err(error) if error.code() == Some(Code::Unauthorized) => Err(failure(error)),
+        Err(error) if is_own_mistake(&error) => Err(failure(error)),
         Err(error) => {
             // A host without a majority refuses clients, but still shows its members.
             let (mut entries, host) = (Vec::new(), Server::new(server, *patience)?);
@@ -85,6 +92,12 @@ fn read(StatusArguments { server, patience, json }: &StatusArguments) -> Result<
             Ok(Status::without_queues(entries, &error.to_string(), Moment(SystemTime::now()).ms()))
         }
     }
+}
+
+/// Returns true if the token or the settings of TLS are wrong, which is no outage of the server.
+fn is_own_mistake(error: &Error) -> bool {
+    matches!(error.code(), Some(Code::Unauthorized | Code::UnsupportedVersion))
+        || matches!(error, Error::Connect { source, .. } if source.kind() == ErrorKind::InvalidData)
 }
 
 fn print_entry(entry: &Entry) -> Outcome {

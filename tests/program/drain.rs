@@ -1,9 +1,9 @@
 //! The end of a plane: SIGTERM with and without load, leftovers, a second signal.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ringway_client::{Client, Code, Error, Options, QueueId, TakeOptions};
+use ringway_client::{Batch, Client, Code, Error, Options, TakeOptions};
 
 use crate::command::{Server, setting};
 use crate::waiting::within;
@@ -53,13 +53,15 @@ fn a_strict_drain_without_leftovers_is_code_0() {
 #[test]
 fn a_drain_refuses_puts_and_serves_takes_until_the_queues_are_empty() {
     let server = Server::start(&["--shards", "2", "--drain", "30s", "--strict-drain"]);
-    let mut client = server.client();
+    let client = server.client();
     let queue = client.declare("jobs", None).expect("declared");
     client.put(queue, &["one", "two", "three"]).expect("put");
     let taken = client.take(queue, &TakeOptions::default()).expect("taken");
     let started = Instant::now();
     server.signal("TERM");
-    let accepted = 3 + until_draining(&mut client, queue);
+    let accepted = 3 + until_draining(&server);
+    let status = crate::command::run(&["status", "--address", &server.address]);
+    assert!(status.stdout.contains("(draining") && status.code == Some(1), "{status:?}");
     // What was leased before the drain can be settled, and the rest be taken. The lease is settled
     // last: the plane ends when its queues are empty.
     let all = TakeOptions { messages_max: 4096, ..TakeOptions::default() };
@@ -105,7 +107,6 @@ fn consumers_that_connect_after_the_signal_are_served() {
         }
         let client = Client::connect(address, &Default::default()).expect("it is accepted");
         let id = client.open(queue).expect("it is there");
-        assert!(matches!(client.put(id, &["y"]), Err(Error::Refused { code: Code::Draining, .. })));
         let taken = client.take(id, &TakeOptions::default()).expect("taken");
         assert_eq!(client.ack(&taken, &[taken.all()]).expect("settled").settled, 1);
     }
@@ -133,18 +134,91 @@ fn what_may_be_lost_is_said_while_it_can_still_be_taken() {
     assert!(server.next_line_with("lost unless").contains(": 2 in first\""));
 }
 
-/// Until the signal has arrived puts are accepted, so many; then each is refused with its own code.
-fn until_draining(client: &mut Client, queue: QueueId) -> u32 {
+/// Returns how many puts into `jobs` were accepted before the signal has arrived on all shards.
+fn until_draining(server: &Server) -> u32 {
     let mut accepted = 0;
-    within("the signal arrives", PATIENCE, || match client.put(queue, &["late"]) {
-        Ok(_) => {
-            accepted += 1;
-            false
-        }
-        Err(Error::Refused { code: Code::Draining, .. }) => true,
-        Err(error) => panic!("{error:?}"),
+    within("the signal arrives", PATIENCE, || {
+        let response = crate::http::ask(&server.address, "POST", "/v1/queues/jobs/messages");
+        accepted += u32::from(response.starts_with("HTTP/1.1 200"));
+        response.starts_with("HTTP/1.1 503")
     });
     accepted
+}
+
+#[test]
+fn a_put_waits_for_the_next_server_and_is_refused_when_its_time_is_over() {
+    let server = Server::start(&["--shards", "1", "--drain", "1h"]);
+    server.queue(&["declare", "jobs"]).well();
+    server.queue(&["put", "jobs", "x"]).well();
+    let reply_timeout = Duration::from_secs(3);
+    let client = server.client_with(&Options {
+        reply_timeout,
+        held_timeout: Duration::ZERO,
+        ..Options::default()
+    });
+    let queue = client.open("jobs").expect("there");
+    server.signal("TERM");
+    until_draining(&server);
+    let began = Instant::now();
+    let error = client.put(queue, &["late"]).expect_err("no other server comes");
+    assert!(matches!(error, Error::Refused { code: Code::Draining, .. }), "{error}");
+    assert!(began.elapsed() >= reply_timeout);
+}
+
+/// The shards begin to drain one after another, while publishes are on their way between them.
+#[test]
+fn a_stop_refuses_a_publish_for_all_queues_or_for_none() {
+    const QUEUES: u32 = 12;
+    let (reply_timeout, held_timeout) = (Duration::from_secs(2), Duration::ZERO);
+    let options = Options { reply_timeout, held_timeout, ..Options::default() };
+    for _ in 0..3 {
+        let server = Server::start(&["--shards", "4", "--drain", "0s"]);
+        let (client, batch) = (server.client(), Batch::of(&["x"]).expect("short"));
+        for number in 0..QUEUES {
+            let queue = client.declare(&format!("q{number}"), None).expect("declared");
+            client.bind(queue, "news").expect("bound");
+        }
+        let (confirmed, has_ended) = (AtomicU64::new(0), AtomicBool::new(false));
+        let publish = |client: Client| {
+            while !has_ended.load(Ordering::Relaxed) {
+                if let Ok(published) = client.publish("news", &batch) {
+                    assert_eq!(published.stored, QUEUES);
+                    confirmed.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+        };
+        std::thread::scope(|scope| {
+            for client in [(); 16].map(|()| server.client_with(&options)) {
+                scope.spawn(|| publish(client));
+            }
+            within("the load starts", PATIENCE, || confirmed.load(Ordering::Relaxed) > 500);
+            server.signal("TERM");
+            server.ended();
+            has_ended.store(true, Ordering::Relaxed);
+        });
+    }
+}
+
+/// The server is frozen so that it finds the request and the signal together.
+#[test]
+fn a_purge_that_is_under_way_gets_its_reply() {
+    let server = Server::start(&["--shards", "1", "--drain", "0s"]);
+    let reply_timeout = Duration::from_secs(10);
+    let client = server.client_with(&Options { reply_timeout, ..Options::default() });
+    let queue = client.declare("jobs", None).expect("declared");
+    (0..100).for_each(|_| _ = client.put(queue, &["x"; 4000]).expect("put"));
+    server.suspend();
+    let outcome = std::thread::scope(|scope| {
+        let purge = scope.spawn(|| client.purge(queue));
+        std::thread::sleep(Duration::from_millis(100));
+        server.signal("TERM");
+        server.signal("CONT");
+        purge.join().expect("no panic")
+    });
+    match outcome {
+        Ok(purged) => assert_eq!(purged, 400_000),
+        Err(error) => assert!(!error.fate_unknown(), "{error}"),
+    }
 }
 
 /// A message is one however many groups have it.
@@ -165,10 +239,8 @@ fn a_second_signal_ends_at_once() {
     let server = Server::start(&["--shards", "1", "--drain", "1h"]);
     server.queue(&["declare", "jobs"]).well();
     server.queue(&["put", "jobs", "x"]).well();
-    let mut client = server.client();
-    let queue = client.open("jobs").expect("there");
     server.signal("TERM");
-    until_draining(&mut client, queue);
+    until_draining(&server);
     let asked = Instant::now();
     server.signal("TERM");
     let (status, said) = server.ended();

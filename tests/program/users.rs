@@ -169,6 +169,67 @@ fn an_operator_learns_of_a_broken_file_and_of_an_empty_export() {
 }
 
 #[test]
+fn a_rotation_ends_no_connection_until_the_earlier_token_is_revoked() {
+    let users = Users::make();
+    let mut server = users.serve(&[]);
+    let (shop, earlier) = (users.client(&server, "shop"), users.client(&server, "worker"));
+    let queue = earlier.declare("orders", None).expect("made");
+    let mut pushed = earlier.subscribe(queue, &Default::default()).expect("subscribed");
+    shop.put(queue, &["one"]).expect("put");
+    let running = found("it is delivered", || pushed.next(PATIENCE).expect("connected"));
+
+    fs::write(users.path("worker"), users.token(&["rotate", "worker"]).well()).expect("written");
+    server.next_line_with("read again: 2 users");
+    assert!(users.token(&["rotate", "worker"]).one_line(1).contains("two tokens"));
+    let later = users.client(&server, "worker");
+    assert_eq!(earlier.ack(&running, &[running.all()]).expect("its lease lasts").settled, 1);
+
+    users.token(&["revoke", "worker", "--earlier"]).well();
+    server.next_line_with("read again: 2 users");
+    let refusal = found("the earlier token is refused", || earlier.describe(queue).err());
+    assert_eq!(refusal.code(), Some(Code::Unauthorized), "{refusal}");
+    later.describe(queue).expect("the new token works");
+    assert!(users.token(&["revoke", "worker", "--earlier"]).one_line(1).contains("no earlier"));
+}
+
+#[test]
+fn a_revoked_name_with_a_certificate_can_be_created_again() {
+    let users = Users::make();
+    users.create("client", &["--certificate", "--put", "orders"]);
+    users.token(&["revoke", "client"]).well();
+    let mut server = users.serve(&[]);
+    users.create("client", &["--certificate", "--take", "orders"]);
+    server.next_line_with("read again: 3 users");
+}
+
+#[test]
+fn permissions_hide_the_details_of_a_failure_but_not_the_verdict() {
+    let users = Users::make();
+    users.create("other", &["--put", "invoices"]);
+    let server = users.serve(&[]);
+    let worker = users.client(&server, "worker");
+    worker.declare("orders", None).expect("made");
+    let with = |name: &str, words: &[&str]| {
+        run(&[words, &["--address", &server.address, "--token-file", &users.path(name)]].concat())
+    };
+    with("worker", &["queue", "pause", "orders", "takes"]).well();
+    let status = |name| {
+        found("it is paused", || {
+            Some(with(name, &["status"])).filter(|it| it.stdout.contains("(paused"))
+        })
+    };
+    let hidden = status("other");
+    assert!(hidden.code != Some(0) && !hidden.stdout.contains("orders"), "{hidden:?}");
+
+    // The remedy goes to the same server, with the same token.
+    let shown = status("worker").stdout;
+    let remedy = shown.lines().find_map(|it| it.trim().strip_prefix("ringway queue resume"));
+    let remedy = remedy.expect("it has a command").split_whitespace();
+    run(&Vec::from_iter(["queue", "resume"].into_iter().chain(remedy))).well();
+    until("it runs again", || !with("other", &["status"]).stdout.contains("(paused"));
+}
+
+#[test]
 fn a_revoked_user_is_gone_within_a_second() {
     let users = Users::make();
     let mut server = users.serve(&[]);

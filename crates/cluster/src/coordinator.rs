@@ -10,7 +10,8 @@
 //! | `recovering` | how a cluster or a group continues whose majority is lost |
 //! | `upgrades` | when the log may have changes of a newer format |
 //! | `health` | which hosts should lead no partitions |
-//! | `readiness` | whether this host has its data |
+//! | `readiness`, `safety` | whether this host has its data; how many hosts may fail |
+//! | `revocations` | how a token that one host has revoked is refused by all |
 //! | `balancing` | the layouts of a cluster that is not split |
 //! | `splitting` | how group 0 gives its partitions to further groups |
 //! | `survey` | what the hosts report of these groups |
@@ -32,6 +33,8 @@ mod progress;
 mod readiness;
 mod recovering;
 mod requests;
+mod revocations;
+mod safety;
 mod splitting;
 mod status;
 mod survey;
@@ -93,7 +96,8 @@ impl Coordinator {
             let replicas = node.roster().replicas_on(node.id());
             node.config().archive.require_groups(&replicas, split.count())?;
         }
-        node.host_report_mut().zone = zone;
+        let report = node.host_report_mut();
+        (report.zone, report.is_behind) = (zone, true);
         let (hosting, summaries, backup, health, homes, lead) = Default::default();
         let readiness = readiness::Readiness::new(&node);
         Ok(Self { node, requests, hosting, summaries, backup, readiness, health, homes, lead })
@@ -266,6 +270,7 @@ impl Coordinator {
     /// Notes the resources of this host for its next reports. Returns the status with those of all
     /// members.
     pub fn survey(&mut self, own: &Monitor) -> Survey {
+        revocations::exchange(&mut self.node, own);
         let report = self.node.host_report_mut();
         (report.resources, report.counters) = (Some(own.read()), own.counters());
         let reports = self.node.roster().members.iter().map(|it| self.node.report_of(it.id));
@@ -363,5 +368,6 @@ fn tend_roster(node: &mut Node, placing: &mut placing::Placing) {
     node.change_members();
     splitting::complete_split(node);
     upgrades::raise_format(node);
+    revocations::store(node);
     moves::move_replicas(node, placing);
 }

@@ -156,6 +156,7 @@ impl Host {
             piece_bytes: PIECE_BYTES,
             run: random()[0],
         })?;
+        config.gateway.monitor().note_revoked(coordinator.node().roster().revoked.iter().copied());
         let (events, inbox) = mpsc::channel(QUEUED_ENVELOPES_MAX);
         let (routes, route) = watch::channel(coordinator.route());
         let (ailments, ailment) = watch::channel(None);

@@ -60,6 +60,8 @@ pub const MEMBERS_MAX: usize = 9;
 pub const REPLICAS_MIN: usize = 3;
 /// Bytes of the name of a zone, as of a label in Kubernetes.
 pub const ZONE_BYTES_MAX: usize = 63;
+/// Revocations in one report, which is sent each second. The others follow when these are stored.
+pub const REVOCATIONS_REPORTED_MAX: usize = 256;
 /// Raft groups of a split cluster, beside group 0.
 pub const GROUPS_MAX: u8 = 64;
 /// Threads of such a group on each of its hosts: the node, its workers and its standby.

@@ -43,6 +43,9 @@ pub struct Roster {
     /// `None` while group 0 has all partitions.
     #[prost(message, optional, tag = 10)]
     pub split: Option<Split>,
+    /// From version 14 on: the first bytes of the hashes of revoked tokens, in ascending order.
+    #[prost(fixed64, repeated, tag = 11)]
+    pub revoked: Vec<u64>,
 }
 
 /// How the partitions are divided among Raft groups. Group 0 keeps none.

@@ -251,6 +251,18 @@ pub struct Report {
     /// The size of the state up to which its checkpoints fit. 0.2.0 uses the tag 41 for the room.
     #[prost(uint64, optional, tag = 48)]
     pub state_bytes_max: Option<u64>,
+    /// Whether it has not caught up since its start, or needs a checkpoint of the leader.
+    #[prost(bool, tag = 49)]
+    pub is_behind: bool,
+    /// The further groups in which it has not caught up since its start.
+    #[prost(bytes = "vec", tag = 50)]
+    pub groups_behind: Vec<u8>,
+    /// The ids of the members that it has seen restart again and again.
+    #[prost(fixed64, repeated, tag = 51)]
+    pub restarting: Vec<u64>,
+    /// The revocations that it knows of, and that the roster lacks.
+    #[prost(fixed64, repeated, tag = 52)]
+    pub revoked: Vec<u64>,
 }
 
 /// What the leader holds against a member. The next leader continues with it.

@@ -18,10 +18,27 @@ pub fn of(own: Resources, survey: Option<&Survey>, now_ms: u64) -> Vec<Entry> {
     for (member, resources) in members.filter(|(member, _)| member.reachable) {
         of_resources(&format!("host {}", member.address), resources, now_ms, &mut entries);
     }
+    survey.iter().for_each(|survey| of_users(survey, &mut entries));
     if survey.is_none_or(|survey| survey.status.members.is_empty()) {
         of_resources("server", &own, now_ms, &mut entries);
     }
     entries
+}
+
+/// Names the hosts whose users are not those that most hosts have.
+fn of_users(survey: &Survey, entries: &mut Vec<Entry>) {
+    let hosts = survey.status.members.iter().zip(survey.resources.iter().map(|it| it.users_hash));
+    let hosts = Vec::from_iter(hosts.filter(|(member, hash)| member.reachable && *hash != 0));
+    let count = |hash: u64| hosts.iter().filter(|other| other.1 == hash).count();
+    let Some((usual, usual_hash)) = hosts.iter().max_by_key(|(_, hash)| count(*hash)) else {
+        return;
+    };
+    for (member, _) in hosts.iter().filter(|(_, hash)| hash != usual_hash) {
+        let host = format!("host {}", member.address);
+        let text = format!("The {host} has other users than {}.", usual.address);
+        let remedy = "Copy the newest file of users to all hosts";
+        entries.push(Entry::new(Cause::UsersDiffer, &host, &text, remedy));
+    }
 }
 
 fn of_resources(host: &str, it: &Resources, now_ms: u64, entries: &mut Vec<Entry>) {
@@ -82,37 +99,78 @@ pub fn of_cluster(status: &ClusterStatus, entries: &mut Vec<Entry>) {
             remedy,
         ));
     }
-    let (hosts, replicas) = (status.members.len(), status.replicas as usize);
-    if (1..replicas).contains(&hosts) {
-        let text = format!("The Raft groups have {hosts} of {replicas} copies.");
-        let remedy = "Start a host with an empty directory, and add it with `ringway cluster join`";
-        entries.push(Entry::new(Cause::CopiesMissing, "cluster", &text, remedy));
-    }
     // The lost directory of a host that replaces itself is listed too.
     let is_up =
         |address: &String| status.members.iter().any(|it| it.reachable && it.address == *address);
     for member in status.members.iter().filter(|it| it.reachable || !is_up(&it.address)) {
-        of_member(member, entries);
+        of_member(status, member, entries);
+    }
+    let is_explained =
+        |it: &Entry| matches!(it.cause, Cause::HostDown | Cause::HostDisk | Cause::NotServing);
+    let (hosts, wanted) = (status.members.len(), hosts_wanted(status));
+    if (1..wanted).contains(&hosts) && status.problem.is_empty() {
+        let text = format!("The cluster has {hosts} of {wanted} hosts: {}.", safety(status));
+        let remedy = "Start a host with an empty directory, and add it with `ringway cluster join`";
+        entries.push(Entry::new(Cause::CopiesMissing, "cluster", &text, remedy));
+    } else if hosts > 0 && status.spare_hosts <= 0 && !entries.iter().any(is_explained) {
+        let text = format!("A host stops, or still lacks its data: {}.", safety(status));
+        let remedy = "Stop no host until this entry is gone. This shows the progress";
+        entries.push(Entry::new(Cause::CopiesMissing, "cluster", &text, remedy).run("cluster ls"));
     }
 }
 
-fn of_member(member: &ClusterMember, entries: &mut Vec<Entry>) {
+/// Says how many more hosts may fail.
+pub fn safety(status: &ClusterStatus) -> String {
+    match status.spare_hosts {
+        ..0 => "too few hosts can confirm changes".to_owned(),
+        0 => "no more hosts may fail".to_owned(),
+        1 => "1 more host may fail".to_owned(),
+        count => format!("{count} more hosts may fail"),
+    }
+}
+
+/// Returns the fewest members with which a cluster has all its copies, and survives a failure.
+fn hosts_wanted(status: &ClusterStatus) -> usize {
+    status.replicas.max(3) as usize
+}
+
+fn of_member(status: &ClusterStatus, member: &ClusterMember, entries: &mut Vec<Entry>) {
     let (address, host) = (&member.address, format!("host {}", member.address));
-    let entry = |cause, text: String, remedy| Entry::new(cause, &host, &text, remedy);
-    if member.sick {
-        let text =
-            format!("The {host} fails again and again; the last time, {}.", member.last_failure);
-        entries.push(entry(
-            Cause::HostSick,
-            text,
-            "Look for the cause in its log, its memory and its CPU limit",
-        ));
+    let entry = |cause, text: String, remedy: &str| Entry::new(cause, &host, &text, remedy);
+    if member.sick || member.restarts_often {
+        let text = match member.sick {
+            true => {
+                format!("The {host} fails again and again; the last time, {}.", member.last_failure)
+            }
+            false => format!("The {host} restarts again and again."),
+        };
+        let remedy = "Look for the cause in its log, its memory and its CPU limit";
+        entries.push(entry(Cause::HostSick, text, remedy));
     }
     if !member.reachable {
-        let remedy = "Start it again, or read its log if it runs. Only if it is lost for good, \
-                      remove it";
-        let down = entry(Cause::HostDown, format!("The {host} is down or out of reach."), remedy);
-        return entries.push(down.run(&format!("cluster leave {address}")));
+        let text = format!("The {host} is down or out of reach: {}.", safety(status));
+        let first = "Start it again, or read its log if it runs";
+        let left = status.members.len() - 1;
+        // Without a majority, the cluster would refuse both changes.
+        return entries.push(if !status.problem.is_empty() || status.spare_hosts < 0 {
+            entry(Cause::HostDown, text, &format!("{first}. If it is lost, see docs/cluster.md"))
+        } else if left < hosts_wanted(status) {
+            let via = &status.leader;
+            let replace = format!("`ringway cluster replace {address} --via {via}`");
+            entry(
+                Cause::HostDown,
+                text,
+                &format!("{first}. If it is lost, run {replace} on a new host"),
+            )
+        } else {
+            let copies = if status.replicas > 0 { status.replicas as usize } else { left };
+            let remedy = format!(
+                "{first}. Only if it is lost for good, remove it; then at most {} of the {left} \
+                 other hosts may fail",
+                (copies - 1) / 2
+            );
+            entry(Cause::HostDown, text, &remedy).run(&format!("cluster leave {address}"))
+        });
     }
     if member.disk != "ok" {
         let remedy = if member.disk == "full" {
@@ -122,7 +180,7 @@ fn of_member(member: &ClusterMember, entries: &mut Vec<Entry>) {
         };
         entries.push(entry(
             Cause::HostDisk,
-            format!("The disk of the {host} is {}.", member.disk),
+            format!("The disk of the {host} is {}: {}.", member.disk, safety(status)),
             remedy,
         ));
     }

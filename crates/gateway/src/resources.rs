@@ -10,6 +10,7 @@ use ringway_shards::machine::driver::{self, Choice};
 use rustls::pki_types::ServerName;
 use rustls::server::Acceptor;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,6 +42,9 @@ pub struct Resources {
     /// The same for the users.
     #[prost(bool, tag = 6)]
     pub has_invalid_users: bool,
+    /// A hash of the users in its file; 0 if it is unknown.
+    #[prost(fixed64, tag = 7)]
+    pub users_hash: u64,
 }
 
 /// A driver that shards of a host use. The hosts of a cluster send this to each other.
@@ -76,6 +80,8 @@ pub(crate) struct Watched {
     pub sqs: AllCounts,
     /// The last findings, which remember their start.
     entries: Vec<Entry>,
+    /// See [`Monitor::revoked`].
+    revoked: BTreeSet<u64>,
 }
 
 /// A counter that each host keeps for itself, and reports to the others.
@@ -135,6 +141,21 @@ impl Monitor {
     /// Notes whether the changed file of the users could be loaded.
     pub fn note_users(&self, are_valid: bool) {
         self.watched().resources.has_invalid_users = !are_valid;
+    }
+
+    /// Notes the hash by which hosts compare their users.
+    pub fn note_users_hash(&self, hash: u64) {
+        self.watched().resources.users_hash = hash;
+    }
+
+    /// Notes revocations that this host or its cluster knows of.
+    pub fn note_revoked(&self, tokens: impl IntoIterator<Item = u64>) {
+        self.watched().revoked.extend(tokens);
+    }
+
+    /// Returns the first bytes of the hash of each revoked token. No token leaves this set.
+    pub fn revoked(&self) -> BTreeSet<u64> {
+        self.watched().revoked.clone()
     }
 
     /// Returns the last measurement.

@@ -31,8 +31,9 @@ macro_rules! causes {
 causes! {
     HostDown, "host_down", Critical, "down";
     NotServing, "not_serving", Critical, "not serving";
+    Draining, "draining", Critical, "stopping";
     GroupAbsent, "group_absent", Critical, "not served";
-    CopiesMissing, "copies_missing", Critical, "too few hosts";
+    CopiesMissing, "copies_missing", Critical, "no host to spare";
     DiskDamaged, "disk_damaged", Critical, "damaged";
     DiskFull, "disk_full", Critical, "disk full";
     HostDisk, "host_disk", Critical, "bad disk";
@@ -45,6 +46,7 @@ causes! {
     LinkBroken, "link_broken", Warning, "broken link";
     DiskLow, "disk_low", Warning, "disk almost full";
     ReloadFailed, "reload_failed", Warning, "invalid files";
+    UsersDiffer, "users_differ", Warning, "other users";
     DeployFailed, "deploy_failed", Warning, "runs old code";
     Certificate, "certificate", Warning, "certificate expires";
     QuotaExceeded, "quota_exceeded", Warning, "quota exceeded";
@@ -124,6 +126,27 @@ impl Entry {
         let [subject, text, remedy] = [subject, text, remedy].map(str::to_owned);
         let (severity, command, queue) = (cause.severity(), None, None);
         Self { subject, cause, severity, since_ms: 0, text, remedy, command, queue }
+    }
+
+    /// Creates the entry of a user who may not know the details, so that all have one verdict.
+    pub fn hidden(cause: Cause, subject: &str) -> Self {
+        let text =
+            format!("Something needs attention that this user may not see: {}.", cause.label());
+        Self::new(
+            cause,
+            subject,
+            &text,
+            "Ask an operator, who gets the details with `ringway status`",
+        )
+    }
+
+    /// Returns the entry of a host or a shard for a user without the permission `operate`.
+    pub fn without_details(self) -> Self {
+        // Each user learns of these from its requests anyway.
+        match [Cause::DiskFull, Cause::GroupAbsent, Cause::Draining].contains(&self.cause) {
+            true => self,
+            false => Self::hidden(self.cause, "server").since(self.since_ms),
+        }
     }
 
     /// Adds the arguments of `ringway` that carry out the remedy.

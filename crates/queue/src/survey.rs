@@ -4,7 +4,9 @@ mod consumers;
 mod entries;
 mod letters;
 
-use ringway_jobs::attention::Cause;
+use std::collections::BTreeSet;
+
+use ringway_jobs::attention::{Cause, Entry};
 use ringway_jobs::survey::{
     ENTRIES_MAX, Place, QUEUES_MAX, Rank, Ranked, SECTION_MAX, Sort, Survey, Surveyed,
 };
@@ -94,20 +96,23 @@ pub fn page(
     let (now_s, search) = (second_of(now.ms()), ask.search.to_ascii_lowercase());
     let is_settled = now_s >= second_of(started_ms) + LEFT_SECONDS;
     let is_selective = !ask.prefix.is_empty() || !search.is_empty();
-    let shows_all = sight.shows_all();
+    let (shows_all, mut hidden) = (sight.shows_all(), BTreeSet::new());
     let needs_names = is_selective || !shows_all || ask.sort == Sort::Name;
     let wants_internal = ask.prefix.starts_with("ringway-") || search.starts_with("ringway-");
     let [after, before] = [&ask.after, &ask.before].map(|it| it.as_ref().map(borrowed));
     let next = walk(stores, (partition, ask.position), |store, row, place| {
         let (name, work) =
             if needs_names { (name_of(store, row), ROWS_PER_QUEUE) } else { ("", 1) };
-        if row.is_internal && !(wants_internal && sight.shows(name))
-            || !shows_all && !sight.shows(name)
-        {
+        if row.is_internal && !(wants_internal && sight.shows(name)) {
+            return work;
+        }
+        let causes = row.causes(now_s).filter(|it| is_settled || it.0 != Cause::Stuck);
+        if !shows_all && !sight.shows(name) {
+            hidden.extend(causes.map(|(cause, _)| cause));
             return work;
         }
         let mut worst = None;
-        for (cause, from_s) in row.causes(now_s).filter(|it| is_settled || it.0 != Cause::Stuck) {
+        for (cause, from_s) in causes {
             troubles.push((cause, from_s, row.queue()));
             worst = worst.or(Some(cause));
         }
@@ -138,6 +143,10 @@ pub fn page(
     troubles.iter().for_each(|(cause, ..)| *page.causes.entry(*cause).or_default() += 1);
     for (cause, from_s, id) in least(troubles, ask.entries.min(ENTRIES_MAX)) {
         page.entries.extend(entries::of(stores.get(id), id, (cause, from_s), sight, now));
+    }
+    for cause in hidden {
+        *page.causes.entry(cause).or_default() += 1;
+        page.entries.push(Entry::hidden(cause, "other queues"));
     }
     for (Rank(class, figure, name, place), id, whole, cause) in
         least(ranked, ask.queues.min(QUEUES_MAX))

@@ -93,7 +93,7 @@ impl Account {
 
     /// Returns true if this user has not changed, apart from its limits.
     fn is(&self, user: &User) -> bool {
-        self.token == user.token && self.permissions == user.permissions
+        *self.name == user.name && self.token == user.token && self.permissions == user.permissions
     }
 
     /// Returns true if puts are limited.
@@ -174,6 +174,12 @@ impl Table {
         &self.by_name
     }
 
+    /// Returns the number and the name of each user. A user has a number for each of its tokens.
+    pub(crate) fn names(&self) -> impl Iterator<Item = (usize, &str)> {
+        let accounts = self.accounts.iter().enumerate();
+        accounts.filter_map(|(number, account)| Some((number, &*account.as_ref()?.name)))
+    }
+
     /// Returns true if there is a user of this name.
     pub(super) fn has_name(&self, name: &str) -> bool {
         self.by_name.contains_key(name)
@@ -223,7 +229,7 @@ impl Registry {
 
     /// Replaces the users. A user with the same name, token and permissions keeps its connections.
     /// The connections of all other users end, since they may wait for messages that the user may
-    /// not take any more.
+    /// not take any more. A user with several tokens is listed once for each of them.
     ///
     /// # Errors
     /// The process has known too many tokens, or too many users have a limit for stored bytes.
@@ -231,11 +237,20 @@ impl Registry {
         let before = &self.table;
         let mut table = Table { is_required: true, ..Table::default() };
         table.accounts.resize_with(before.accounts.len(), || None);
+        let mut stored = Vec::new();
         for user in users {
-            let known = before.by_name.get(&*user.name);
-            let known = known.and_then(|known| Some((*known, before.get(*known)?)));
+            let known = match &user.token {
+                Some(token) => before.with_token(token),
+                None => before.with_certificate(&user.name),
+            };
+            let usage_in =
+                |it: &Table| Some(Arc::clone(&it.get(*it.by_name.get(&*user.name)?)?.usage));
+            let usage = usage_in(&table).or_else(|| usage_in(before)).unwrap_or_default();
+            if user.limits.stored_bytes > 0 && !table.has_name(&user.name) {
+                stored.push((user.permissions.put.clone(), user.limits.stored_bytes));
+            }
             let id = match known {
-                Some((id, account)) if account.is(user) => id,
+                Some(id) if before.get(id).is_some_and(|account| account.is(user)) => id,
                 _ => {
                     table.accounts.push(None);
                     UserId::numbered(table.accounts.len() - 1).ok_or(TOO_MANY_CHANGES)?
@@ -248,16 +263,14 @@ impl Registry {
                 folder: folder_of(&name),
                 token: user.token,
                 limits: user.limits,
-                usage: known.map(|(_, account)| Arc::clone(&account.usage)).unwrap_or_default(),
+                usage,
             };
             table.by_name.insert(name, id);
             table.by_token.extend(user.token.map(|token| (start(&token), id)));
             table.accounts[id.number().expect("it is a user's")] = Some(Arc::new(account));
         }
-        let stored = users.iter().filter(|user| user.limits.stored_bytes > 0);
-        let stored = stored.map(|user| (user.permissions.put.clone(), user.limits.stored_bytes));
         let current = before.quotas.as_ref().unwrap_or(&self.quotas);
-        table.quotas = Some(self.quotas.with_users(stored.collect(), current)?);
+        table.quotas = Some(self.quotas.with_users(stored, current)?);
         self.table = Arc::new(table);
         Ok(self.table())
     }

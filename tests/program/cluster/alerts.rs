@@ -21,6 +21,7 @@ impl Cluster {
         Scrape::when(&addresses.each_ref().map(String::as_str), is_reached)
             .without("host_sick")
             .without("link_broken")
+            .without("copies_missing")
     }
 
     fn scrape_healthy(&self) -> Scrape {
@@ -83,6 +84,10 @@ fn a_restart_raises_nothing_but_lost_hosts_do() {
     let back = cluster.scrape_healthy();
     Recording::of(&healthy).then(std::slice::from_ref(&one_down)).then_for_long(&back).fires(&[]);
     Recording::of(&one_down).fires(&["RingwayDown", "RingwayMemberFailed"]);
+    // A host that is away for one minute of three must not reset the time of another alert.
+    let stuck = |it: &Scrape| it.with(["ringway_attention_subjects", "\"stuck\""], 1.0);
+    let cycle = [stuck(&back), stuck(&back), stuck(&one_down)];
+    (0..6).fold(Recording::default(), |it, _| it.then(&cycle)).fires(&["RingwayQueueStuck"]);
     let behind = back.with(["ringway_member_lag", &format!("{}:7310", cluster.ip(2))], 50_000.0);
     Recording::of(&behind).fires(&["RingwayMemberBehind"]);
     for (cause, alert) in [
@@ -90,6 +95,7 @@ fn a_restart_raises_nothing_but_lost_hosts_do() {
         ("link_broken", "RingwayLinkBroken"),
         ("group_absent", "RingwayGroupAbsent"),
         ("copies_missing", "RingwayCopiesMissing"),
+        ("users_differ", "RingwayUsersDiffer"),
     ] {
         Recording::of(&back.with(["ringway_attention_subjects", cause], 1.0)).fires(&[alert]);
     }

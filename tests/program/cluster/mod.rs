@@ -13,6 +13,7 @@ mod members;
 mod one_port;
 mod partitions;
 mod placement;
+mod safety;
 mod security;
 mod splits;
 mod surroundings;

@@ -247,7 +247,7 @@ fn a_group_is_recovered_from_its_last_host_and_gets_new_ones() {
     (1..=GROUPS).for_each(|group| cluster.check_backlog(group, last));
 
     let status = ["status", "--address", &cluster.server(last).address];
-    let lacks_copies = || run(&status).stdout.contains("have 2 of 3 copies");
+    let lacks_copies = || run(&status).stdout.contains("has 2 of 3 hosts");
     assert!(!lacks_copies());
     let other = (0..5).find(|host| *host != last && !lost.contains(host)).expect("three are left");
     cluster.ask(last, &format!("leave {}", cluster.ip(other))).well();

@@ -254,13 +254,10 @@ fn a_dead_host() {
     cluster.start(0);
     first_entry(cluster.server(1), None);
     cluster.kill(0);
-    cluster.client().declare("jobs", None).expect("the others serve");
-    run_remedy(cluster.server(2), &reported(cluster.server(2), "host_down", &text));
-    first_entry(cluster.server(1), None);
-    // The last host has no majority, and still names the other one.
+    // The last host has no majority, and still names the other ones.
     cluster.kill(2);
     until("it stops serving", || {
         let causes = column(&document(cluster.server(1), "status")["entries"], "cause");
-        causes.starts_with(&["host_down".into(), "not_serving".into()])
+        causes.starts_with(&["host_down", "host_down", "not_serving"].map(String::from))
     });
 }

@@ -192,6 +192,8 @@ impl Hosting {
         report.lacks_files = states().any(|state| state.lacks_files);
         report.disk_bytes = states().map(|state| state.disk_bytes).sum();
         report.groups = states().map(|state| state.report).collect();
+        let behind = self.states.iter().filter(|(_, state)| !state.has_caught_up);
+        report.groups_behind = behind.map(|(group, _)| *group).collect();
         report.lags = states().flat_map(|state| &state.lags).copied().collect();
         report.group_entries = states().map(|state| state.holding.last_index).sum();
         report.holdings = states().map(|state| state.holding).collect();

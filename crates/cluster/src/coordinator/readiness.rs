@@ -29,7 +29,10 @@ impl Readiness {
         self.has_data
     }
 
-    pub fn update(&mut self, node: &Node, hosting: &Hosting) {
+    pub fn update(&mut self, node: &mut Node, hosting: &Hosting) {
+        if node.host_report_mut().is_behind && node.is_up_to_date() {
+            node.host_report_mut().is_behind = false;
+        }
         self.has_data = self.has_data
             || node.is_up_to_date()
                 && is_full_member(node)

@@ -4,6 +4,7 @@ use super::forming::{forming_problem, obstacle};
 use super::health::Health;
 use super::membership::as_voter;
 use super::moves::moves;
+use super::safety::Safety;
 use super::survey::{group_count, reports, stored_groups, why_absent};
 use crate::limits::{MAJORITY_TICKS, SILENT_TICKS};
 use crate::node::Node;
@@ -61,6 +62,11 @@ pub fn status(node: &Node, health: &Health, lacks_group_leader: bool) -> Cluster
         node.roster().member(node.id()).is_none() && !node.roster().removed.contains(&node.id());
     let unlisted = is_unlisted.then(|| Member { is_voter: false, ..as_voter(node) });
     let members = node.roster().members.iter().chain(&unlisted).filter(|_| is_member);
+    let safety = Safety::of(node);
+    let status_of = |member: &Member| ClusterMember {
+        may_stop: leader.is_some() && safety.spare_hosts(Some(member.id)) >= 0,
+        ..status_of(node, health, member)
+    };
     ClusterStatus {
         host: node.config().address.clone(),
         problem: match leader {
@@ -76,7 +82,8 @@ pub fn status(node: &Node, health: &Health, lacks_group_leader: bool) -> Cluster
         },
         term: node.term(),
         leader: leader.cloned().unwrap_or_default(),
-        members: members.map(|member| status_of(node, health, member)).collect(),
+        members: members.map(status_of).collect(),
+        spare_hosts: safety.spare_hosts(None),
         balanced: node.roster().is_balanced,
         groups: group_count(node).into(),
         replicas: node.roster().split.as_ref().map_or(0, |split| split.replicas),
@@ -149,6 +156,8 @@ fn status_of(node: &Node, health: &Health, member: &Member) -> ClusterMember {
         version: report.version.clone(),
         zone: report.zone.clone(),
         stored_groups: stored_groups(node, member.id).into_iter().map(u32::from).collect(),
+        restarts_often: node.sees_restarts_of(member.id)
+            || reports(node).any(|it| it.restarting.contains(&member.id)),
         ..health.status_of(node, member.id)
     }
 }

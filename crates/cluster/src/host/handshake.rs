@@ -12,6 +12,7 @@
 
 use super::names::Names;
 use crate::limits::HANDSHAKE;
+use crate::wire::OTHER_SECRET;
 use aws_lc_rs::hmac;
 use ringway_shards::encryption::Certificates;
 use ringway_shards::users::{is_same, random};
@@ -68,7 +69,8 @@ impl Purpose {
 /// How the hosts of a cluster find and recognize each other.
 #[derive(Clone, Debug)]
 pub struct Credentials {
-    key: Arc<hmac::Key>,
+    /// The secret, and the earlier one while hosts are changing to it.
+    keys: Arc<[hmac::Key]>,
     certificates: Option<Certificates>,
     pub(super) names: Names,
 }
@@ -79,10 +81,17 @@ impl Credentials {
         // The first use seeds the generator, which takes too long for a handshake on a busy host.
         random().ok();
         Self {
-            key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, secret)),
+            keys: [hmac::Key::new(hmac::HMAC_SHA256, secret)].into(),
             certificates,
             names: Names::default(),
         }
+    }
+
+    /// Also recognizes hosts that have this secret, and uses it for those that know no other.
+    #[must_use]
+    pub fn with_earlier(self, secret: &[u8]) -> Self {
+        let earlier = hmac::Key::new(hmac::HMAC_SHA256, secret);
+        Self { keys: [self.keys[0].clone(), earlier].into(), ..self }
     }
 
     /// Connects to a host. The connection ends if that confirms no bytes for `unconfirmed`.
@@ -106,7 +115,13 @@ impl Credentials {
     ) -> io::Result<Stream> {
         let mut error = Error::other("the name has no address");
         for (place, address) in addresses.iter().enumerate() {
-            match self.connect_to(*address, purpose, unconfirmed).await {
+            let mut outcome = self.connect_to(*address, purpose, unconfirmed, &self.keys[0]).await;
+            if let Some(earlier) = self.keys.get(1)
+                && outcome.as_ref().is_err_and(|error| error.to_string() == OTHER_SECRET)
+            {
+                outcome = self.connect_to(*address, purpose, unconfirmed, earlier).await;
+            }
+            match outcome {
                 Ok(stream) => return Ok(stream),
                 // The reason of a host says more than that nothing listens at another address.
                 Err(next) if place > 0 && next.raw_os_error().is_some() => {}
@@ -121,6 +136,7 @@ impl Credentials {
         address: SocketAddr,
         purpose: Purpose,
         unconfirmed: Option<Duration>,
+        key: &hmac::Key,
     ) -> io::Result<Stream> {
         in_time(async {
             let mut socket = TcpStream::connect(address).await?;
@@ -133,7 +149,7 @@ impl Credentials {
             }
             self.greet(&mut socket, purpose).await?;
             let Some(certificates) = &self.certificates else {
-                return self.prove(Box::new(socket), [0; 32], true).await;
+                return self.prove(Box::new(socket), [0; 32], Some(key)).await;
             };
             let provider = certificates.current().crypto_provider().clone();
             let config = ClientConfig::builder_with_provider(provider.clone())
@@ -145,7 +161,7 @@ impl Credentials {
             let name = socket.peer_addr()?.ip().into();
             let stream = TlsConnector::from(Arc::new(config)).connect(name, socket).await?;
             let binding = binding(stream.get_ref().1)?;
-            self.prove(Box::new(stream), binding, true).await
+            self.prove(Box::new(stream), binding, Some(key)).await
         })
         .await
     }
@@ -175,7 +191,7 @@ impl Credentials {
     pub(super) async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
         in_time(async {
             let Some(of_clients) = self.certificates.as_ref().map(Certificates::current) else {
-                return self.prove(Box::new(socket), [0; 32], false).await;
+                return self.prove(Box::new(socket), [0; 32], None).await;
             };
             let config = ServerConfig::builder_with_provider(of_clients.crypto_provider().clone())
                 .with_protocol_versions(&[&TLS13])
@@ -184,33 +200,36 @@ impl Credentials {
                 .with_cert_resolver(of_clients.cert_resolver.clone());
             let stream = TlsAcceptor::from(Arc::new(config)).accept(socket).await?;
             let binding = binding(stream.get_ref().1)?;
-            self.prove(Box::new(stream), binding, false).await
+            self.prove(Box::new(stream), binding, None).await
         })
         .await
     }
 
+    /// A caller proves one key. The other side answers with the same one, if it has it.
     async fn prove(
         &self,
         mut stream: Stream,
         binding: [u8; 32],
-        calls: bool,
+        of_caller: Option<&hmac::Key>,
     ) -> io::Result<Stream> {
         let (own, mut other, mut given) = (random().map_err(Error::other)?, [0; 32], [0; 32]);
         send(&mut stream, &own).await?;
         stream.read_exact(&mut other).await?;
+        let calls = of_caller.is_some();
         let values = if calls { [own, other, binding] } else { [other, own, binding] }.concat();
-        let proof = |side: bool| hmac::sign(&self.key, &[&[u8::from(side)], &*values].concat());
-        if calls {
-            send(&mut stream, proof(true).as_ref()).await?;
+        let proof =
+            |key: &hmac::Key, side: bool| hmac::sign(key, &[&[u8::from(side)], &*values].concat());
+        if let Some(key) = of_caller {
+            send(&mut stream, proof(key, true).as_ref()).await?;
         }
         stream.read_exact(&mut given).await?;
-        let is_right = is_same(&given, proof(!calls).as_ref());
+        let keys = of_caller.map_or(&self.keys[..], std::slice::from_ref);
+        let shared = keys.iter().find(|key| is_same(&given, proof(key, !calls).as_ref()));
         if !calls {
-            let answer = proof(false);
-            send(&mut stream, if is_right { answer.as_ref() } else { &[0; 32] }).await?;
+            let answer = shared.map(|key| proof(key, false));
+            send(&mut stream, answer.as_ref().map_or(&[0; 32][..], AsRef::as_ref)).await?;
         }
-        let wrong = || Error::other(crate::wire::OTHER_SECRET);
-        is_right.then_some(stream).ok_or_else(wrong)
+        shared.map(|_| stream).ok_or_else(|| Error::other(OTHER_SECRET))
     }
 }
 

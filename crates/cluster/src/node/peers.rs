@@ -5,7 +5,9 @@
 //! excluded by each host that has heard of more.
 
 use super::{News, Node};
-use crate::limits::{AWAY_TICKS, REPEAT_TICKS, SILENT_TICKS, TUNNEL_TICKS};
+use crate::limits::{
+    AWAY_TICKS, PROBATION_TICKS, REPEAT_TICKS, SICK_INCIDENTS, SILENT_TICKS, TUNNEL_TICKS,
+};
 use crate::wire::{Body, Envelope, OTHER_SECRET, Report};
 use ringway_gateway::resources::DriverInUse;
 use ringway_shards::remote;
@@ -20,6 +22,8 @@ pub struct Peer {
     heard_at: u64,
     is_connected: bool,
     run: u64,
+    /// When its last few runs began, without the first one.
+    restarts: Vec<u64>,
     writes: u64,
     /// The newest format that it knows, and the newest in which it has written to its log.
     format: u32,
@@ -72,6 +76,9 @@ impl Node {
         let has_started = peer.run != run;
         if has_started {
             (peer.report.number, peer.report.groups, peer.report.is_stopping) = Default::default();
+            peer.report.is_behind = true;
+            peer.restarts.extend((peer.run != 0).then_some(self.now));
+            peer.restarts.drain(..peer.restarts.len().saturating_sub(SICK_INCIDENTS as usize));
         }
         (peer.run, peer.heard_at, peer.is_connected) = (run, self.now, true);
         (peer.writes, peer.format) = (peer.writes.max(envelope.writes), envelope.format);
@@ -135,6 +142,12 @@ impl Node {
         let members = self.roster.members.iter().map(|member| member.id);
         let absent = members.filter(|id| *id != self.id() && (can_wait || !self.is_reachable(*id)));
         absent.filter_map(copied_by).min().unwrap_or(u64::MAX)
+    }
+
+    /// Returns true if this host has seen another one restart again and again.
+    pub(crate) fn sees_restarts_of(&self, id: u64) -> bool {
+        let restarts = self.peers.get(&id).map_or(&[][..], |peer| &peer.restarts);
+        restarts.len() == SICK_INCIDENTS as usize && self.now - restarts[0] < PROBATION_TICKS
     }
 
     pub(crate) fn format_of(&self, id: u64) -> u32 {
@@ -205,6 +218,8 @@ impl Node {
             is_ready: (self.standby.is_ready() || self.of_host.is_ready) && !self.is_stopping(),
             is_stopping: self.is_stopping(),
             is_restored: self.is_restored,
+            is_behind: self.of_host.is_behind || self.is_far_behind(),
+            restarting: members.clone().filter(|id| self.sees_restarts_of(*id)).collect(),
             hears: members.filter(|id| self.is_reachable(*id)).collect(),
             ..self.of_host.clone()
         }

@@ -76,8 +76,10 @@ impl Server for Patient<'_> {
 
 /// Returns the status of a host whose queues do not answer.
 pub fn unserved(queues: &Queues, why: &Refused) -> Status {
-    let findings = queues.session.check_cluster(None).map(|()| queues.shard.monitor.findings());
-    let findings = findings.into_iter().flatten().chain(queues.session.disk_finding());
+    let operates = queues.session.check_cluster(None).is_ok();
+    let findings = queues.shard.monitor.findings().into_iter();
+    let findings = findings.map(|it| if operates { it } else { it.without_details() });
+    let findings = findings.chain(queues.session.disk_finding());
     Status::without_queues(
         findings.collect(),
         &why.sentence,
@@ -114,6 +116,9 @@ pub async fn document(queues: &Queues, query: &str) -> Result<Value, Problem> {
         json!({ "summary": status.summary(), "status": status })
     });
     document["members"] = members(queues).into();
+    let cluster =
+        queues.shard.cluster.as_ref().filter(|_| queues.session.check_cluster(None).is_ok());
+    document["spare_hosts"] = cluster.map(|it| it.survey().status.spare_hosts).into();
     Ok(document)
 }
 

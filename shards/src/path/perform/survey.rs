@@ -83,9 +83,14 @@ impl Performer {
             if partition == 0 {
                 entries.extend(self.oversight.findings.iter().flat_map(|findings| findings()));
             }
-            // Each user learns of the last two from its requests anyway.
-            let is_public = |it: &Entry| [Cause::DiskFull, Cause::GroupAbsent].contains(&it.cause);
-            page.entries.extend(entries.into_iter().filter(|it| operates || is_public(it)));
+            if self.draining {
+                let text = "The server is stopping, and refuses puts.";
+                let remedy =
+                    "Let consumers empty the queues that are only in memory, and start it again";
+                entries.push(Entry::new(Cause::Draining, "server", text, remedy));
+            }
+            let shown = |it: Entry| if operates { it } else { it.without_details() };
+            page.entries.extend(entries.into_iter().map(shown));
         }
         page
     }

@@ -50,6 +50,8 @@ pub fn write_members(text: &mut String, status: &ClusterStatus) {
         describe(text, name, "gauge", help);
         add(text, format_args!("{name} {count}\n"));
     }
+    describe(text, "ringway_cluster_spare_hosts", "gauge", "How many more hosts may fail.");
+    add(text, format_args!("ringway_cluster_spare_hosts {}\n", status.spare_hosts));
     for (name, help, value) in ROWS {
         describe(text, name, "gauge", help);
         for member in &status.members {

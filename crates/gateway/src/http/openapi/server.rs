@@ -96,6 +96,8 @@ pub fn components(components: ComponentsBuilder) -> ComponentsBuilder {
         .property("sick", boolean())
         .property("rest_ms", unsigned())
         .property("last_failure", text())
+        .property("may_stop", boolean())
+        .property("restarts_often", boolean())
         .property("unheard", array(text()))
         .mirrors::<ClusterMember>();
     let group_move = object()
@@ -121,6 +123,7 @@ pub fn components(components: ComponentsBuilder) -> ComponentsBuilder {
         .property("replicas", unsigned())
         .property("move_bytes_per_second", unsigned())
         .property("moves", array(group_move))
+        .property("spare_hosts", range(i32::MIN, i32::MAX))
         .property("absent_groups", array(absent_group))
         .mirrors::<ClusterStatus>();
     components

@@ -11,17 +11,28 @@ function viewOfCause(cause, queue) {
   return cause === "workflow_stuck" ? { workflow: queue.slice(0, -5), stuck: true } : { queue };
 }
 
+/** Lets a command go to the server of this page. Users' texts in it are quoted. */
+function forThisServer(command) {
+  if (!command || /^http:..(localhost|127.0.0.1):7311$/.test(location.origin)) return command;
+  const isSecure = location.protocol === "https:";
+  const address = `${location.hostname}:${location.port || (isSecure ? 443 : 80)}`;
+  const flag = ` --address '${isSecure ? "ringways://" : ""}${address}'`;
+  const dashes = command.split("'")[0].indexOf(" -- ");
+  return dashes < 0 ? command + flag : command.slice(0, dashes) + flag + command.slice(dashes);
+}
+
 function showAttention({ entries, left_out: more, causes }) {
   const items = entries.map(({ subject, queue, cause, severity, since_ms, text, ...help }) => {
     // A time that changed with each reading would undo the selection of a command.
     const since = since_ms ? ` since ${moment(since_ms - (since_ms % 10_000))}` : "";
+    const command = forThisServer(help.command);
     return make(
       "li",
       { class: severity },
       make("h3", {}, queue ? link(viewOfCause(cause, queue), subject) : subject),
       make("small", {}, severity + since),
       make("p", {}, text),
-      make("p", {}, help.remedy, help.command ? ": " : ".", make("code", {}, help.command)),
+      make("p", {}, help.remedy, command ? ": " : ".", make("code", {}, command)),
     );
   });
   const all = Object.entries(causes).map(([cause, count]) => `${number(count)} ${cause}`);
@@ -121,7 +132,9 @@ function showShards(shards) {
   );
 }
 
-function showMembers(members) {
+function showMembers(members, spare) {
+  const hosts = spare === 1 ? "1 more host" : `${spare > 0 ? spare : "No"} more hosts`;
+  $("#spare-hosts").textContent = `${hosts} may fail.`;
   const judged = (text, isWell) => make("span", { class: isWell ? "" : "bad" }, text);
   showTable(
     $("#members"),

@@ -79,7 +79,7 @@ async function refresh() {
   if (reading !== readings) return;
   tell(all.summary, all.status.verdict === "healthy" ? "good" : "bad");
   showAttention(all.status);
-  showMembers(all.members);
+  showMembers(all.members, all.spare_hosts);
   const seconds = (at - before?.at) / 1000;
   const numbered = (all.shards ?? []).map((figures, name) => ({ name, figures }));
   const queues = withRates(all.queues ?? [], before?.queues, seconds);

@@ -1,0 +1,186 @@
+//! How many hosts may fail, the remedies that follow from it, and what all hosts have to share.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use serde_json::Value;
+
+use super::{Cluster, PATIENCE, until};
+use crate::command::run;
+use crate::waiting::{found, succeeds};
+
+impl Cluster {
+    fn await_spare(&self, spare: i64) {
+        succeeds("so many hosts may fail", PATIENCE, || {
+            let listed = self.ask(0, "ls --json");
+            let status: Value = serde_json::from_str(&listed.stdout).unwrap_or_default();
+            if status["spare_hosts"] == spare { Ok(()) } else { Err(format!("{listed:?}")) }
+        });
+    }
+
+    fn may_stop(&self, host: usize) -> bool {
+        self.ask(0, &format!("may-stop {}", self.ip(host))).code == Some(0)
+    }
+
+    /// Waits for an entry of `ringway status` with this cause, whose text has these words.
+    fn entry(&self, cause: &str, words: &str, flags: &[&str]) -> Value {
+        succeeds(cause, PATIENCE, || {
+            let status = run(&[&["status", "--json", "--address", &self.ip(0)], flags].concat());
+            let document: Value = serde_json::from_str(&status.stdout).unwrap_or_default();
+            let fits = |it: &&Value| it["cause"] == cause && it["text"].to_string().contains(words);
+            document["entries"]
+                .as_array()
+                .and_then(|all| all.iter().find(fits).cloned())
+                .ok_or(format!("{status:?}"))
+        })
+    }
+}
+
+fn run_line(line: &str) -> crate::command::Finished {
+    run(&Vec::from_iter(line.split_whitespace().skip_while(|it| *it == "ringway")))
+}
+
+#[test]
+fn the_figure_counts_the_hosts_with_data_and_each_remedy_works_as_printed() {
+    let mut cluster = Cluster::of(4, &[]);
+    cluster.await_spare(1);
+    assert!(cluster.ask(0, "ls").stderr.contains("a plain cluster: 1 more host may fail"));
+    assert!((0..4).all(|host| cluster.may_stop(host)) && !cluster.may_stop(4));
+
+    // Three hosts are left, so the lost one may leave.
+    cluster.kill(3);
+    let down = cluster.entry("host_down", "no more hosts may fail", &[]);
+    assert!(!cluster.may_stop(1) && cluster.may_stop(3));
+    assert!(down["remedy"].to_string().contains("at most 1 of the 3"), "{down}");
+    run_line(down["command"].as_str().expect("a command")).well();
+    cluster.await_spare(1);
+
+    // Two hosts would survive no failure, so this one needs a replacement.
+    cluster.kill(2);
+    let down = cluster.entry("host_down", "no more hosts may fail", &[]);
+    assert_eq!(down["command"], Value::Null);
+    let replace = down["remedy"].as_str().and_then(|it| it.split('`').nth(1)).expect("a command");
+    cluster.start(4);
+    run_line(&format!("{replace} --address {}", cluster.ip(4))).well();
+    cluster.await_spare(1);
+
+    cluster.ask(0, &format!("leave {}", cluster.ip(4))).well();
+    cluster.entry("copies_missing", "2 of 3 hosts: no more hosts may fail", &[]);
+
+    // Without a majority, the cluster would refuse each change.
+    cluster.kill(1);
+    let lost = cluster.entry("not_serving", "no majority", &[]);
+    assert!(run_line(lost["command"].as_str().expect("a command")).stdout.contains("down"));
+    assert_eq!(cluster.entry("host_down", "too few hosts", &[])["command"], Value::Null);
+    assert!(!cluster.may_stop(0));
+
+    // A client has to connect again, since only then a balancer can choose another host.
+    until("the host refuses, and closes", || {
+        let mut socket = TcpStream::connect((cluster.ip(0), 7311)).expect("it listens");
+        socket.set_read_timeout(Some(PATIENCE)).expect("an option of every socket");
+        let request =
+            "POST /v1/queues/jobs/messages HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n";
+        let mut response = String::new();
+        socket
+            .write_all(request.as_bytes())
+            .and_then(|()| socket.read_to_string(&mut response))
+            .is_ok()
+            && response.starts_with("HTTP/1.1 503")
+            && response.contains("connection: close")
+    });
+}
+
+#[test]
+fn a_host_that_lacks_its_groups_does_not_count() {
+    let mut cluster = Cluster::of(3, &[]);
+    cluster.ask(0, "split 2 --move-rate 1MiB").well();
+    let client = cluster.client();
+    let jobs = client.declare("jobs", None).expect("made");
+    for _ in 0..200 {
+        client.put(jobs, &[vec![7; 60_000]]).expect("put");
+    }
+    cluster.await_spare(1);
+    cluster.erase(2);
+    cluster.start(2);
+    let (first, new) = (cluster.ip(0), cluster.ip(2));
+    std::thread::scope(|scope| {
+        scope.spawn(|| super::ask(&new, &format!("join {first}")).well());
+        let lacking = cluster.entry("copies_missing", "lacks its data", &[]);
+        assert!(!cluster.may_stop(1));
+        assert!(run_line(lacking["command"].as_str().expect("a command")).stderr.contains("split"));
+    });
+    cluster.await_spare(1);
+}
+
+#[test]
+fn a_host_that_restarts_again_and_again_is_named() {
+    let mut cluster = Cluster::of(3, &[]);
+    for _ in 0..3 {
+        cluster.await_spare(1);
+        cluster.kill(2);
+        cluster.await_spare(0);
+        cluster.start(2);
+    }
+    until("it is named", || {
+        let status: Value =
+            serde_json::from_str(&cluster.ask(0, "ls --json").stdout).unwrap_or_default();
+        [0, 1, 2].map(|host| status["members"][host]["restarts_often"] == true)
+            == [false, false, true]
+    });
+    cluster.entry("host_sick", &cluster.ip(2), &[]);
+}
+
+#[test]
+fn a_revocation_outlasts_the_host_that_has_seen_it_and_the_secret_can_change() {
+    let mut cluster = Cluster::new(&[]);
+    let folder = cluster.folder.path().to_owned();
+    let path = |name: &str| folder.join(name).display().to_string();
+    let users = [0, 1, 2].map(|host| path(&format!("users-{host}.toml")));
+    let token = run_line(&format!("token create former --put jobs --users {}", users[0])).well();
+    for file in &users[1..] {
+        fs::copy(&users[0], file).expect("the test's own file");
+    }
+    for name in ["earlier", "new"] {
+        fs::write(path(name), format!("the {name} secret of this test")).expect("written");
+    }
+    let hosts = [0, 1, 2].map(|host| cluster.ip(host)).join(",");
+    let start = |cluster: &mut Cluster, host: usize, secrets: &str| {
+        let flags =
+            format!("--token all --users {} --cluster-hosts {hosts} {secrets}", users[host]);
+        cluster.flags = flags.split(' ').map(str::to_owned).collect();
+        cluster.kill(host);
+        cluster.start(host);
+    };
+    let is_whole =
+        |cluster: &Cluster| cluster.ask(0, "ls --token all").stderr.contains("1 more host");
+    let is_refused = |cluster: &Cluster, host| {
+        let line = format!("queue ls --address {} --token {token}", cluster.ip(host));
+        found("the host answers", || match run_line(&line) {
+            it if it.code == Some(0) => Some(false),
+            it => it.stderr.contains("token").then_some(true),
+        })
+    };
+    let [earlier, new] = ["earlier", "new"].map(|it| format!("--cluster-secret-file {}", path(it)));
+    (0..3).for_each(|host| start(&mut cluster, host, &earlier));
+    until("the cluster is whole", || is_whole(&cluster));
+    assert!(!is_refused(&cluster, 1));
+
+    run_line(&format!("token revoke former --users {}", users[2])).well();
+    cluster.entry("users_differ", &format!("{}:7310 has other", cluster.ip(2)), &["--token=all"]);
+    until("the leader refuses it", || is_refused(&cluster, 0));
+
+    // The file of that host loses the revocation, and each host restarts twice.
+    fs::copy(&users[0], &users[2]).expect("the test's own file");
+    let both = format!("{new} --cluster-earlier-secret-file {}", path("earlier"));
+    for secrets in [&both, &new] {
+        for host in [2, 1, 0] {
+            start(&mut cluster, host, secrets);
+            until("the cluster is whole", || is_whole(&cluster));
+        }
+    }
+    (0..3).for_each(|host| cluster.kill(host));
+    (0..3).for_each(|host| start(&mut cluster, host, &new));
+    until("the cluster is whole", || is_whole(&cluster));
+    until("the leader refuses it", || is_refused(&cluster, 0));
+}
