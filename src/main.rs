@@ -20,6 +20,7 @@ mod operate;
 mod privileges;
 mod renewal;
 mod results;
+mod revocations;
 mod schedule;
 mod secrets;
 mod serve;

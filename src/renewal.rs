@@ -3,7 +3,6 @@
 //! Tools that renew certificates rarely send a signal, and they write several files one after the
 //! other or switch a link. So one thread looks at the files each second, and at once after SIGHUP.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -16,6 +15,7 @@ use ringway_shards::encryption::Certificates;
 use ringway_shards::users::User;
 
 use crate::logging::notice;
+use crate::revocations::Revocations;
 use crate::settings::Settings;
 use crate::text::several;
 use crate::users::Users;
@@ -75,8 +75,8 @@ pub struct Renewal {
     pub users: Option<Users>,
     /// It is told of files that cannot be loaded, since these would also prevent the next start.
     pub monitor: Monitor,
-    /// In a cluster: the revocations that the server has applied.
-    pub revoked: Option<BTreeSet<u64>>,
+    /// Only a host of a cluster has these.
+    pub revocations: Option<Revocations>,
 }
 
 impl Renewal {
@@ -98,7 +98,7 @@ impl Renewal {
         std::thread::scope(|scope| {
             scope.spawn(move || {
                 let (mut warned, mut looked) = (None, Instant::now());
-                let pause = if self.revoked.is_some() { LOOK_AT_CLUSTER } else { LOOK };
+                let pause = if self.revocations.is_some() { LOOK_AT_CLUSTER } else { LOOK };
                 self.warn(&mut warned);
                 loop {
                     self.share_revocations(&replace_users);
@@ -143,15 +143,22 @@ impl Renewal {
 
     /// Tells the cluster the revocations of the file, and applies those of other hosts.
     fn share_revocations(&mut self, replace: impl Fn(&[User]) -> Result<(), Rejection>) {
-        let (Some(users), Some(applied)) = (&self.users, &mut self.revoked) else { return };
+        let (Some(users), Some(known)) = (&self.users, &mut self.revocations) else { return };
         self.monitor.note_users_hash(users.hash);
         self.monitor.note_revoked(users.revoked.iter().copied());
         let revoked = self.monitor.revoked();
-        if revoked.len() > applied.len() {
+        if revoked.len() > known.applied {
             if let Err(why) = replace(&users.without(&revoked)) {
                 log::error!("revoked tokens stay valid on this host: {}", why.sentence);
             }
-            *applied = revoked;
+            known.applied = revoked.len();
+            match known.store(&revoked) {
+                Ok(()) => notice(format_args!(
+                    "revoked for good: {}",
+                    several(known.applied as u64, "token")
+                )),
+                Err(error) => log::error!("only the cluster can store the revoked tokens: {error}"),
+            }
         }
     }
 

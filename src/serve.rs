@@ -35,6 +35,7 @@ use crate::flags::Flags;
 use crate::logging::{self, notice};
 use crate::privileges;
 use crate::renewal::{Renewal, WatchedFiles};
+use crate::revocations::Revocations;
 use crate::settings::{Settings, storing};
 use crate::signals::Stop;
 use crate::supervisor;
@@ -159,9 +160,10 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     }
     let announced = announce(&server, settings.data.as_deref(), config.port_file.as_deref())?;
     supervisor::tell(NotifyState::Ready);
-    let revoked = matches!(server, Server::OfCluster(_)).then(Default::default);
-    let renewal =
-        Renewal { files, certificates, users: config.users, monitor: config.monitor, revoked };
+    let monitor = config.monitor.clone();
+    let revocations = settings.data.as_deref().filter(|_| matches!(server, Server::OfCluster(_)));
+    let revocations = revocations.map(|data| Revocations::open(data, &monitor));
+    let renewal = Renewal { files, certificates, users: config.users, monitor, revocations };
     let signal = supervisor::watch(
         |time| server.answers(time),
         || renewal.follow(|users| server.replace_users(users), |reload| stop.wait(reload)),
@@ -170,6 +172,7 @@ pub fn run(arguments: &ServeArguments) -> Outcome {
     // A drain says so itself, and keeps the connections of its consumers.
     if !config.stop_delay.is_zero() || matches!(server, Server::OfCluster(_)) {
         config.departure.begin();
+        config.monitor.note_departure();
     }
     if !config.stop_delay.is_zero() {
         notice(format_args!("{signal}: not ready, but serving for {}", settings.stop_delay));

@@ -159,7 +159,7 @@ pub fn run(arguments: &ClusterArguments) -> Outcome {
             (0, false) => "plain",
         };
         if status.problem.is_empty() && status.absent_groups.is_empty() {
-            ringway_command::remark!("a {kind} cluster: {}", safety(&status));
+            ringway_command::remark!("a {kind} cluster: {}", safety(status.spare_hosts));
         }
         let (hosts, replicas) = (status.members.len(), status.replicas as usize);
         if hosts < replicas {
@@ -245,9 +245,9 @@ fn may_stop(status: ClusterStatus, address: &str) -> Result<ClusterStatus, Failu
     if !status.problem.is_empty() {
         Err(Failure::failed(status.problem, http::MANUAL))
     } else if roles(&status, address).is_empty() {
-        Err(Failure::failed(format!("{address} is no member"), "`ringway cluster ls` lists them"))
+        Err(Failure::usage(format!("{address} is no member"), "`ringway cluster ls` lists them"))
     } else if status.members.iter().any(is_needed) {
-        let sentence = format!("{address} may not stop now: {}", safety(&status));
+        let sentence = format!("{address} may not stop now: {}", safety(status.spare_hosts));
         Err(Failure::failed(sentence, "`ringway status` says why"))
     } else {
         Ok(status)

@@ -111,7 +111,8 @@ fn list(session: &Session, queue: &str, group: Option<&str>, most: usize) -> Out
             .map(|it| vec![it.id, it.count.to_string(), text(it.task), it.kind, it.last_error]);
         print_rows(&["group", "letters", "task", "kind", "last error"], 5, rows)?;
         first.iter().for_each(|id| {
-            remark!("to run the first group again: ringway failed retry {queue} {id}")
+            let flags = &session.server_flags;
+            remark!("to run the first group again: ringway failed retry {queue} {id}{flags}")
         });
     }
     if more > 0 {

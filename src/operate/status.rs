@@ -67,6 +67,9 @@ pub fn run(arguments: &StatusArguments) -> Outcome {
             ))?;
         }
     }
+    if let Some(spare_hosts) = status.spare_hosts.filter(|_| !arguments.json) {
+        ringway_command::remark!("{}", ringway_gateway::findings::safety(spare_hosts));
+    }
     match status.verdict {
         "healthy" => Ok(()),
         "warning" => Err(Failure::said().with_code(3)),

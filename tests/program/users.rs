@@ -173,6 +173,8 @@ fn a_rotation_ends_no_connection_until_the_earlier_token_is_revoked() {
     let users = Users::make();
     let mut server = users.serve(&[]);
     let (shop, earlier) = (users.client(&server, "shop"), users.client(&server, "worker"));
+    let token_file = Some(users.path("worker").into());
+    let following = server.client_with(&Options { token_file, ..Options::default() });
     let queue = earlier.declare("orders", None).expect("made");
     let mut pushed = earlier.subscribe(queue, &Default::default()).expect("subscribed");
     shop.put(queue, &["one"]).expect("put");
@@ -189,6 +191,7 @@ fn a_rotation_ends_no_connection_until_the_earlier_token_is_revoked() {
     let refusal = found("the earlier token is refused", || earlier.describe(queue).err());
     assert_eq!(refusal.code(), Some(Code::Unauthorized), "{refusal}");
     later.describe(queue).expect("the new token works");
+    until("a client follows its file", || following.describe(queue).is_ok());
     assert!(users.token(&["revoke", "worker", "--earlier"]).one_line(1).contains("no earlier"));
 }
 

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 from operating import finished
-from server import PROGRAM, serving
+from pools import Pool
+from server import PROGRAM, serving, until
 
 import ringway
 
@@ -147,3 +148,30 @@ def test_a_client_is_told_about_its_certificate_and_follows_its_renewal(
                     client.ping()
                 path.write_bytes((files / path.name).read_bytes())
             client.ping()
+
+
+def test_a_client_and_a_pool_follow_their_token_file(tmp_path: Path) -> None:
+    token, users = tmp_path / "token", f"--users={tmp_path}/users.toml"
+
+    def command(*words: str) -> bytes:
+        return subprocess.check_output([PROGRAM, "token", *words, users])
+
+    def is_refused() -> bool:
+        with suppress(ringway.Unauthorized), ringway.connect(address, token=earlier) as other:
+            other.ping()
+            return False
+        return True
+
+    earlier = command("create", "app", "--put=jobs", "--take=jobs", "--administer=jobs").strip()
+    token.write_bytes(earlier)
+    with serving(tmp_path, users) as address, ringway.connect(address, token_file=token) as client:
+        pool = Pool(client, address, "jobs", tmp_path)
+        pool.start("def handle(job):\n    return job.payload\n", f"--token-file={token}")
+        try:
+            assert pool.ask(b"before") == b"before"
+            token.write_bytes(command("rotate", "app"))
+            command("revoke", "app", "--earlier")
+            until(is_refused)
+            assert pool.ask(b"after") == b"after"
+        finally:
+            pool.stop()

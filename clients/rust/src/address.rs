@@ -108,6 +108,7 @@ pub fn resolve_url(address: &str, mut options: Options) -> (String, Options) {
         if let Some((token, host)) = url.rsplit_once('@') {
             rest = host;
             options.token = percent_decode_str(token).decode_utf8_lossy().into_owned();
+            options.token_file = None;
         }
     }
     if rest.contains(',') && options.heartbeat == Options::default().heartbeat {

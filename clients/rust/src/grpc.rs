@@ -109,7 +109,7 @@ impl Client {
         let (address, options) = &resolve_url(address, options.clone());
         let endpoints = address.split(',').map(|host| endpoint(host, options));
         let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
-        let token = match &*options.token {
+        let token = match &*options.current_token() {
             "" => None,
             token => Some(format!("Bearer {token}").parse().map_err(|_| wrong("no such token"))?),
         };

@@ -11,6 +11,9 @@ use crate::observer::Observer;
 pub struct Options {
     /// The access token; empty for none. At most 1,024 bytes.
     pub token: String,
+    /// A file whose first line replaces `token`. Each new connection reads it again, so that a
+    /// running program follows a rotation. While it is empty or unreadable, `token` counts.
+    pub token_file: Option<PathBuf>,
     /// Encrypts the connections; `None` for plain ones.
     pub tls: Option<Tls>,
     /// How long to try one address.
@@ -65,10 +68,20 @@ pub struct Tls {
     pub name: Option<String>,
 }
 
+impl Options {
+    /// Returns the token for a new connection.
+    pub(crate) fn current_token(&self) -> String {
+        let text = self.token_file.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
+        let line = text.as_ref().and_then(|it| it.trim_start_matches('\u{feff}').lines().next());
+        line.filter(|line| !line.is_empty()).unwrap_or(&self.token).to_owned()
+    }
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self {
             token: String::new(),
+            token_file: None,
             tls: None,
             connect_timeout: Duration::from_secs(5),
             reply_timeout: Duration::from_secs(30),

@@ -271,8 +271,12 @@ impl Coordinator {
     /// members.
     pub fn survey(&mut self, own: &Monitor) -> Survey {
         revocations::exchange(&mut self.node, own);
-        let report = self.node.host_report_mut();
-        (report.resources, report.counters) = (Some(own.read()), own.counters());
+        let (report, resources) = (self.node.host_report_mut(), own.read());
+        let has_departed = report.resources.is_some_and(|it| it.is_departing);
+        (report.resources, report.counters) = (Some(resources), own.counters());
+        if resources.is_departing && !has_departed {
+            self.node.report_now();
+        }
         let reports = self.node.roster().members.iter().map(|it| self.node.report_of(it.id));
         let (resources, drivers, counters) = reports
             .map(|it| (it.resources.unwrap_or_default(), it.drivers.clone(), it.counters.clone()))

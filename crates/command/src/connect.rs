@@ -71,29 +71,24 @@ pub struct ServerArguments {
 }
 
 impl ServerArguments {
-    /// Returns the flags with which another command in this shell reaches the same server, each
-    /// after a space. They have no token.
+    /// Returns the flags with which another command reaches the same server, each after a space.
+    /// They have no token. They repeat the variables, which may have been set for one command.
     pub fn flags(&self) -> String {
         let ConnectArguments { token_file, tls, ca, cert, key } = &self.connect;
-        let set = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let usual = complete_address(set("RINGWAY_ADDRESS").as_deref().unwrap_or("127.0.0.1"));
-        let mut flags = String::new();
-        if usual.ok().as_ref() != Some(&self.address) {
-            let address = hide_token(&self.address).replace("***@", "");
-            flags += &format!(" --address {}", quoted(&address));
+        let (mut flags, address) = (String::new(), hide_token(&self.address));
+        let variable = std::env::var("RINGWAY_ADDRESS").ok().filter(|value| !value.is_empty());
+        let usual = complete_address(variable.as_deref().unwrap_or("127.0.0.1"));
+        // The flag would hide a token in the variable.
+        let is_implied = variable.is_none() || address != self.address;
+        if !is_implied || usual.ok().as_ref() != Some(&self.address) {
+            flags += &format!(" --address {}", quoted(&address.replace("***@", "")));
         }
-        if let Some(tls) = tls.filter(|_| set("RINGWAY_TLS").is_none()) {
+        if let Some(tls) = tls {
             flags += &format!(" --tls={tls}");
         }
-        for (flag, variable, path) in [
-            ("token-file", "RINGWAY_TOKEN_FILE", token_file),
-            ("ca", "RINGWAY_CA", ca),
-            ("cert", "RINGWAY_CERT", cert),
-            ("key", "RINGWAY_KEY", key),
-        ] {
-            let path = path.as_ref().map(|path| path.display().to_string());
-            if let Some(path) = path.filter(|path| set(variable).as_ref() != Some(path)) {
-                flags += &format!(" --{flag} {}", quoted(&path));
+        for (flag, path) in [("token-file", token_file), ("ca", ca), ("cert", cert), ("key", key)] {
+            if let Some(path) = path {
+                flags += &format!(" --{flag} {}", quoted(&path.display().to_string()));
             }
         }
         flags
@@ -156,10 +151,8 @@ pub struct ConnectArguments {
 impl ConnectArguments {
     /// The options of a client that has this token, or an empty one.
     pub fn options(&self, address: &str, token: &str) -> Result<Options, Failure> {
-        let token = match &self.token_file {
-            Some(path) if token.is_empty() => first_line(path)?,
-            _ => token.to_owned(),
-        };
+        let token_file = self.token_file.clone().filter(|_| token.is_empty());
+        let token = token_file.as_deref().map_or_else(|| Ok(token.to_owned()), first_line)?;
         let is_encrypted = self.tls.unwrap_or(address.starts_with("ringways://"));
         if !is_encrypted && (self.ca.is_some() || self.cert.is_some()) {
             return Err(Failure::usage(
@@ -169,7 +162,7 @@ impl ConnectArguments {
         }
         let Self { ca, cert, key, .. } = self.clone();
         let tls = is_encrypted.then_some(Tls { ca, cert, key, name: None });
-        Ok(Options { token, tls, ..Options::default() })
+        Ok(Options { token, token_file, tls, ..Options::default() })
     }
 }
 

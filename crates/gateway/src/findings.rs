@@ -42,6 +42,10 @@ fn of_users(survey: &Survey, entries: &mut Vec<Entry>) {
 }
 
 fn of_resources(host: &str, it: &Resources, now_ms: u64, entries: &mut Vec<Entry>) {
+    if it.is_departing {
+        let text = format!("The {host} has got the signal to stop.");
+        entries.push(Entry::new(Cause::Draining, host, &text, "Start it again when it has ended"));
+    }
     if it.disk_free_bytes < AMPLE_BYTES.min(it.disk_size_bytes / 10) {
         let (free, size) = (it.disk_free_bytes >> 20, it.disk_size_bytes >> 20);
         let text = format!("The disk of the {host} has {free} of {size} MiB free.");
@@ -109,19 +113,21 @@ pub fn of_cluster(status: &ClusterStatus, entries: &mut Vec<Entry>) {
         |it: &Entry| matches!(it.cause, Cause::HostDown | Cause::HostDisk | Cause::NotServing);
     let (hosts, wanted) = (status.members.len(), hosts_wanted(status));
     if (1..wanted).contains(&hosts) && status.problem.is_empty() {
-        let text = format!("The cluster has {hosts} of {wanted} hosts: {}.", safety(status));
+        let text =
+            format!("The cluster has {hosts} of {wanted} hosts: {}.", safety(status.spare_hosts));
         let remedy = "Start a host with an empty directory, and add it with `ringway cluster join`";
         entries.push(Entry::new(Cause::CopiesMissing, "cluster", &text, remedy));
     } else if hosts > 0 && status.spare_hosts <= 0 && !entries.iter().any(is_explained) {
-        let text = format!("A host stops, or still lacks its data: {}.", safety(status));
+        let text =
+            format!("A host stops, or still lacks its data: {}.", safety(status.spare_hosts));
         let remedy = "Stop no host until this entry is gone. This shows the progress";
         entries.push(Entry::new(Cause::CopiesMissing, "cluster", &text, remedy).run("cluster ls"));
     }
 }
 
 /// Says how many more hosts may fail.
-pub fn safety(status: &ClusterStatus) -> String {
-    match status.spare_hosts {
+pub fn safety(spare_hosts: i32) -> String {
+    match spare_hosts {
         ..0 => "too few hosts can confirm changes".to_owned(),
         0 => "no more hosts may fail".to_owned(),
         1 => "1 more host may fail".to_owned(),
@@ -148,7 +154,7 @@ fn of_member(status: &ClusterStatus, member: &ClusterMember, entries: &mut Vec<E
         entries.push(entry(Cause::HostSick, text, remedy));
     }
     if !member.reachable {
-        let text = format!("The {host} is down or out of reach: {}.", safety(status));
+        let text = format!("The {host} is down or out of reach: {}.", safety(status.spare_hosts));
         let first = "Start it again, or read its log if it runs";
         let left = status.members.len() - 1;
         // Without a majority, the cluster would refuse both changes.
@@ -160,7 +166,7 @@ fn of_member(status: &ClusterStatus, member: &ClusterMember, entries: &mut Vec<E
             entry(
                 Cause::HostDown,
                 text,
-                &format!("{first}. If it is lost, run {replace} on a new host"),
+                &format!("{first}. If it is lost, run {replace} with the --address of a new host"),
             )
         } else {
             let copies = if status.replicas > 0 { status.replicas as usize } else { left };
@@ -180,7 +186,7 @@ fn of_member(status: &ClusterStatus, member: &ClusterMember, entries: &mut Vec<E
         };
         entries.push(entry(
             Cause::HostDisk,
-            format!("The disk of the {host} is {}: {}.", member.disk, safety(status)),
+            format!("The disk of the {host} is {}: {}.", member.disk, safety(status.spare_hosts)),
             remedy,
         ));
     }

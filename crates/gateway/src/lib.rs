@@ -127,7 +127,7 @@ impl ringway_shards::gateway::Gateway for Gateway {
 
     fn findings(&self) -> Option<ringway_shards::gateway::Findings> {
         let monitor = self.monitor.clone();
-        Some(Box::new(move || monitor.findings()))
+        Some(Box::new(move || (monitor.findings(), monitor.spare_hosts())))
     }
 
     fn lifts_limits(&self) -> bool {

@@ -45,6 +45,9 @@ pub struct Resources {
     /// A hash of the users in its file; 0 if it is unknown.
     #[prost(fixed64, tag = 7)]
     pub users_hash: u64,
+    /// Whether it has got the signal to stop.
+    #[prost(bool, tag = 8)]
+    pub is_departing: bool,
 }
 
 /// A driver that shards of a host use. The hosts of a cluster send this to each other.
@@ -148,6 +151,11 @@ impl Monitor {
         self.watched().resources.users_hash = hash;
     }
 
+    /// Notes that the server is about to stop, although it may still serve for a while.
+    pub fn note_departure(&self) {
+        self.watched().resources.is_departing = true;
+    }
+
     /// Notes revocations that this host or its cluster knows of.
     pub fn note_revoked(&self, tokens: impl IntoIterator<Item = u64>) {
         self.watched().revoked.extend(tokens);
@@ -186,6 +194,13 @@ impl Monitor {
         }
         known.clone_from(&entries);
         entries
+    }
+
+    /// Returns how many more hosts may fail, if this one is a member of a cluster.
+    pub(crate) fn spare_hosts(&self) -> Option<i32> {
+        let cluster = self.watched().cluster.as_ref().and_then(Weak::upgrade);
+        let status = &cluster?.survey().status;
+        (!status.members.is_empty()).then_some(status.spare_hosts)
     }
 
     pub(crate) fn watched(&self) -> MutexGuard<'_, Watched> {

@@ -114,6 +114,9 @@ pub struct Surveyed {
     /// The selected queues with schedules, and those of workflows.
     pub sections: [Section; 2],
     pub next: Option<Place>,
+    /// On the first page of a cluster: how many more hosts may fail.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spare_hosts: Option<i32>,
 }
 
 /// A page of a list.

@@ -22,6 +22,9 @@ pub struct Status {
     /// How many subjects have each cause, and how many of them `entries` leaves out.
     pub causes: BTreeMap<Cause, u64>,
     pub left_out: u64,
+    /// How many more hosts of a cluster may fail.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spare_hosts: Option<i32>,
 }
 
 /// The status, and the queues that come first in an order.
@@ -72,6 +75,7 @@ impl Status {
             left_out: causes.values().sum::<u64>() - entries.len() as u64,
             entries,
             causes,
+            spare_hosts: None,
         }
     }
 
@@ -115,6 +119,7 @@ async fn walk<S: Server>(server: &S, wanted: &Survey) -> Result<Overview, S::Err
         let ask = Ask::Survey(Survey { position, before, ..wanted.clone() }.into());
         let page: Surveyed = read_new(server, id_of(partition), &ask).await?;
         all.entries.extend(page.entries);
+        all.spare_hosts = all.spare_hosts.or(page.spare_hosts);
         page.causes
             .iter()
             .for_each(|(cause, count)| *all.causes.entry(*cause).or_default() += count);
@@ -133,11 +138,11 @@ async fn walk<S: Server>(server: &S, wanted: &Survey) -> Result<Overview, S::Err
         (next, before) =
             (page.next, all.queues.last().filter(|_| is_cut).map(|it| it.rank.clone()));
     }
-    let Surveyed { entries, causes, queues, totals, sections, .. } = all;
+    let Surveyed { entries, causes, queues, totals, sections, spare_hosts, .. } = all;
     server.hold(queues.iter().map(|queue| ITEM_BYTES + 2 * queue.name.len()).sum())?;
     let next = before.filter(|_| is_cut && totals.queues > most as u64);
     Ok(Overview {
-        status: Status::of(entries, causes, wanted.entries),
+        status: Status { spare_hosts, ..Status::of(entries, causes, wanted.entries) },
         queues,
         totals,
         sections,

@@ -35,6 +35,8 @@ pub struct Session {
     pub json: bool,
     /// Whether the document is on stdout.
     pub documented: Cell<bool>,
+    /// See [`ServerArguments::flags`].
+    pub server_flags: String,
 }
 
 /// Connects, and calls `act`. With `json`, exactly one document is printed.
@@ -43,6 +45,7 @@ pub fn in_session(
     act: impl FnOnce(&mut Session) -> Outcome,
 ) -> Outcome {
     let SessionArguments { server, patience, json } = arguments;
+    let server_flags = server.flags();
     let ServerArguments { address, token, connect: flags } = server;
     // A put is held for as long as its queue says, which is for the server to end.
     let held_timeout = Duration::from_millis(WAIT_MS_MAX.into());
@@ -54,7 +57,7 @@ pub fn in_session(
     let (outcome, documented) = match connected {
         Err(failure) => (Err(failure), false),
         Ok(client) => {
-            let mut session = Session { client, json, documented: Cell::new(false) };
+            let mut session = Session { client, json, documented: Cell::new(false), server_flags };
             (act(&mut session), session.documented.get())
         }
     };

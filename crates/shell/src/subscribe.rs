@@ -108,7 +108,7 @@ pub fn run(session: &mut Session, arguments: &SubscribeArguments) -> Outcome {
         lease: arguments.lease.map_or(lease, |lease| lease.0),
         rate: arguments.rate,
     };
-    let Session { client, json, documented } = session;
+    let Session { client, json, documented, .. } = session;
     let json = *json;
     let mut outlet = Outlet::new(client, stop, arguments.ack);
     if !arguments.ack {

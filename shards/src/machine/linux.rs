@@ -88,6 +88,11 @@ impl LinuxWorld {
         Ok(Self { io, listeners, doorbells, memory: MemoryUse::open(), shift_ns: 0 })
     }
 
+    /// Makes the kernel refuse new connections.
+    pub(crate) fn stop_listening(&self) {
+        self.listeners.iter().for_each(Listener::shut_down);
+    }
+
     /// Shifts the monotonic clock of this world. Call it before the first turn.
     pub(crate) fn shift_clock(&mut self, shift_ns: i64) {
         self.shift_ns = shift_ns;

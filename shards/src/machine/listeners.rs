@@ -64,6 +64,12 @@ impl Listener {
         Ok(Self { socket: self.try_clone()?, address: self.address })
     }
 
+    /// Makes the kernel refuse new connections, also at all other handles of the socket.
+    pub fn shut_down(&self) {
+        // This fails only if it does not listen any more.
+        let _ = self.socket.shutdown(std::net::Shutdown::Both);
+    }
+
     /// Returns the address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address

@@ -101,6 +101,11 @@ pub async fn drive(
         if shard.life() == Life::Stopped {
             break end(shard);
         }
+        // A connection that nobody accepts would be reset, and a client of HTTP could not tell
+        // whether its request had an effect. In a cluster, the host keeps the listeners.
+        if shard.life() == Life::Stopping && shard.proposer.is_none() {
+            shard.world().stop_listening();
+        }
         // The threads that write and read for the shard may need its CPU.
         let waits = shard.waits_for_disk() || shard.world().waits_for_readers();
         let spin_ns = if waits { 0 } else { start.spin_ns };

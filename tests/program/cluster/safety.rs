@@ -46,6 +46,8 @@ fn the_figure_counts_the_hosts_with_data_and_each_remedy_works_as_printed() {
     let mut cluster = Cluster::of(4, &[]);
     cluster.await_spare(1);
     assert!(cluster.ask(0, "ls").stderr.contains("a plain cluster: 1 more host may fail"));
+    let status = ["status", "--address", &cluster.ip(0)];
+    until("the status has the figure", || run(&status).stderr.contains("1 more host may fail"));
     assert!((0..4).all(|host| cluster.may_stop(host)) && !cluster.may_stop(4));
 
     // Three hosts are left, so the lost one may leave.
@@ -114,6 +116,16 @@ fn a_host_that_lacks_its_groups_does_not_count() {
 }
 
 #[test]
+fn a_host_does_not_count_from_its_signal_on() {
+    let cluster = Cluster::of(3, &["--stop-delay", "5m"]);
+    cluster.await_spare(1);
+    cluster.server(2).signal("TERM");
+    cluster.entry("draining", &cluster.ip(2), &[]);
+    cluster.await_spare(0);
+    assert!(!cluster.may_stop(1) && cluster.may_stop(2));
+}
+
+#[test]
 fn a_host_that_restarts_again_and_again_is_named() {
     let mut cluster = Cluster::of(3, &[]);
     for _ in 0..3 {
@@ -154,7 +166,7 @@ fn a_revocation_outlasts_the_host_that_has_seen_it_and_the_secret_can_change() {
     };
     let is_whole =
         |cluster: &Cluster| cluster.ask(0, "ls --token all").stderr.contains("1 more host");
-    let is_refused = |cluster: &Cluster, host| {
+    let is_refused = |cluster: &Cluster, host, token: &str| {
         let line = format!("queue ls --address {} --token {token}", cluster.ip(host));
         found("the host answers", || match run_line(&line) {
             it if it.code == Some(0) => Some(false),
@@ -164,13 +176,27 @@ fn a_revocation_outlasts_the_host_that_has_seen_it_and_the_secret_can_change() {
     let [earlier, new] = ["earlier", "new"].map(|it| format!("--cluster-secret-file {}", path(it)));
     (0..3).for_each(|host| start(&mut cluster, host, &earlier));
     until("the cluster is whole", || is_whole(&cluster));
-    assert!(!is_refused(&cluster, 1));
+    assert!(!is_refused(&cluster, 1, &token));
 
     run_line(&format!("token revoke former --users {}", users[2])).well();
     cluster.entry("users_differ", &format!("{}:7310 has other", cluster.ip(2)), &["--token=all"]);
-    until("the leader refuses it", || is_refused(&cluster, 0));
+    until("the leader refuses it", || is_refused(&cluster, 0, &token));
 
-    // The file of that host loses the revocation, and each host restarts twice.
+    // A host without a majority sees a revocation, and starts again with an older file.
+    let lonely = run_line(&format!("token create lonely --put jobs --users {}", users[0])).well();
+    fs::copy(&users[0], &users[1]).expect("the test's own file");
+    [0, 2].into_iter().for_each(|host| cluster.kill(host));
+    let kept = || fs::read(format!("{}/revoked-tokens", cluster.data(1))).unwrap_or_default().len();
+    until("it has stored the first revocation", || kept() > 0);
+    let before = kept();
+    run_line(&format!("token revoke lonely --users {}", users[1])).well();
+    until("it has stored the second", || kept() > before);
+    fs::copy(&users[0], &users[1]).expect("the test's own file");
+    [1, 0, 2].into_iter().for_each(|host| start(&mut cluster, host, &earlier));
+    until("the cluster is whole", || is_whole(&cluster));
+    until("the leader refuses it", || is_refused(&cluster, 0, &lonely));
+
+    // No file has the first revocation any more, and each host restarts twice.
     fs::copy(&users[0], &users[2]).expect("the test's own file");
     let both = format!("{new} --cluster-earlier-secret-file {}", path("earlier"));
     for secrets in [&both, &new] {
@@ -182,5 +208,5 @@ fn a_revocation_outlasts_the_host_that_has_seen_it_and_the_secret_can_change() {
     (0..3).for_each(|host| cluster.kill(host));
     (0..3).for_each(|host| start(&mut cluster, host, &new));
     until("the cluster is whole", || is_whole(&cluster));
-    until("the leader refuses it", || is_refused(&cluster, 0));
+    until("the leader refuses it", || is_refused(&cluster, 0, &token));
 }

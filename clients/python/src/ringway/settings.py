@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 import os
 import re
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -40,6 +41,16 @@ class Settings:
     one."""
     tls: ssl.SSLContext | None = None
     """How connections are encrypted; None for plain ones."""
+    token_file: str | os.PathLike[str] | None = None
+    """The file from which ``token`` was read."""
+
+    def current_token(self) -> bytes:
+        """The token for a new connection, so that a running program follows a rotation."""
+        if self.token_file is not None:
+            # The file may be missing or empty while it is replaced.
+            with suppress(OSError, InvalidArgument):
+                return read_token(self.token_file).encode()
+        return self.token
 
     def __post_init__(self) -> None:
         # Errors name the address, so it must not keep a token.

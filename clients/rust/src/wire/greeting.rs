@@ -21,12 +21,13 @@ const OPTIONAL: u32 = 1 << 31;
 
 /// The bytes of a greeting, which may ask for the shard of a way.
 pub(crate) fn greet(options: &Options, way: Option<&Way>) -> Result<Vec<u8>, Error> {
-    if options.token.len() > TOKEN_BYTES_MAX {
+    let token = options.current_token();
+    if token.len() > TOKEN_BYTES_MAX {
         return Err(invalid(Code::TooLarge, "the token is longer than 1,024 bytes"));
     }
     let flags = |way: &Way| if way.is_optional { OPTIONAL } else { 0 };
     let (stream, mut bytes) = (way.map_or(0, |way| stream_for(way.shard) | flags(way)), Vec::new());
-    Request::Greet(Greet::new(options.token.as_bytes())).encode(
+    Request::Greet(Greet::new(token.as_bytes())).encode(
         stream | ringway_protocol::greeting::rust_client(),
         0,
         &mut bytes,

@@ -37,8 +37,8 @@ impl Safety {
 fn sound_groups(node: &Node, host: u64) -> Vec<u8> {
     let it = node.report_of(host);
     let has_bad_disk = it.is_full || it.is_stalled || it.lacks_files;
-    if !node.is_reachable(host) || it.is_stopping || it.is_behind || it.is_restored || has_bad_disk
-    {
+    let stops = it.is_stopping || it.resources.is_some_and(|it| it.is_departing);
+    if !node.is_reachable(host) || stops || it.is_behind || it.is_restored || has_bad_disk {
         return Vec::new();
     }
     let further = replicas_of(node, host).into_iter().map(|report| report.group as u8);

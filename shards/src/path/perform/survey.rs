@@ -80,8 +80,10 @@ impl Performer {
         if is_first {
             let mut entries =
                 self.oversight.vitals.entries(self.shard, |it| self.hot_shard(user, it), now);
-            if partition == 0 {
-                entries.extend(self.oversight.findings.iter().flat_map(|findings| findings()));
+            if let Some(findings) = self.oversight.findings.as_ref().filter(|_| partition == 0) {
+                let (found, spare_hosts) = findings();
+                entries.extend(found);
+                page.spare_hosts = spare_hosts.filter(|_| operates);
             }
             if self.draining {
                 let text = "The server is stopping, and refuses puts.";

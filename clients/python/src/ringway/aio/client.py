@@ -68,7 +68,8 @@ def connect(
             wants_tls = variable("TLS")
             ca, cert, key = ca or variable("CA"), cert or variable("CERT"), key or variable("KEY")
     hosts_of(address)
-    if token_file is not None and not token:
+    token_file = None if token else token_file
+    if token_file is not None:
         token = read_token(token_file)
     context = tls if tls and not isinstance(tls, int | str) else None
     wants_tls = is_encrypted(address) if wants_tls is None else arguments.switch(wants_tls, "tls")
@@ -86,6 +87,7 @@ def connect(
         forever(heartbeat, "heartbeat"),
         forever(idle, "idle"),
         context,
+        token_file,
     )
     return Client(settings)
 

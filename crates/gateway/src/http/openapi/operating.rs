@@ -16,6 +16,7 @@ pub fn endpoints() -> Vec<Endpoint> {
     let status = || {
         let entry = with("subject cause severity text remedy command queue", "since_ms");
         with("verdict", "left_out")
+            .property("spare_hosts", range(i32::MIN, i32::MAX))
             .property("entries", array(entry))
             .property("causes", map(unsigned()))
     };
