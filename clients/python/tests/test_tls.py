@@ -162,7 +162,7 @@ def test_a_client_and_a_pool_follow_their_token_file(tmp_path: Path) -> None:
             return False
         return True
 
-    earlier = command("create", "app", "--put=jobs", "--take=jobs", "--administer=jobs").strip()
+    earlier = command("create", "app", "--put=*", "--take=*", "--administer=*").strip()
     token.write_bytes(earlier)
     with serving(tmp_path, users) as address, ringway.connect(address, token_file=token) as client:
         pool = Pool(client, address, "jobs", tmp_path)

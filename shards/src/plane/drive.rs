@@ -101,7 +101,7 @@ pub async fn drive(
         if shard.life() == Life::Stopped {
             break end(shard);
         }
-        // A connection that nobody accepts would be reset, and a client of HTTP could not tell
+        // The kernel would reset the connections that wait, and a client of HTTP could not tell
         // whether its request had an effect. In a cluster, the host keeps the listeners.
         if shard.life() == Life::Stopping && shard.proposer.is_none() {
             shard.world().stop_listening();

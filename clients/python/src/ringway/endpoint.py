@@ -80,7 +80,7 @@ class Endpoint:
         changed: Callable[[], None],
         abilities: Abilities,
     ) -> None:
-        self.link = Link(settings.current_token(), abilities)
+        self.link = Link(settings.current_token, abilities)
         self.addresses = addresses
         self.is_connecting = False
         self.peer = ""

@@ -93,7 +93,9 @@ class Link:
     Invariant: a ticket is in ``waiting`` or in ``flight``, never in both, until it is answered.
     """
 
-    def __init__(self, token: bytes = b"", abilities: Abilities | None = None) -> None:
+    def __init__(
+        self, token: Callable[[], bytes] = bytes, abilities: Abilities | None = None
+    ) -> None:
         self.greeting: Greeting | None = None
         """The server's greeting; None while there is no connection."""
         self.waiting: deque[Ticket] = deque()
@@ -186,7 +188,7 @@ class Link:
         """The first frame of a connection."""
         stream = 0 if self.shard is None else self.shard + 1
         stream |= CLIENT | (OPTIONAL if self.first else 0)
-        return frame(Kind.GREET, GREETING_NUMBER, requests.greet(self._token).body, stream)
+        return frame(Kind.GREET, GREETING_NUMBER, requests.greet(self._token()).body, stream)
 
     def received(self, data: bytes, now: float) -> None:
         """Handles received data. :class:`RingwayError` if the connection is unusable."""
