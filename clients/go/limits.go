@@ -64,7 +64,7 @@ const (
 	clusterPingTicks = 4
 	clusterLateTicks = clusterPingTicks + 2
 	// How long a silent host may take to greet while another one does.
-	ownHostTimeout = 750 * time.Millisecond
+	ownHostTimeout = 500 * time.Millisecond
 	probeTimeout   = 3 * time.Second
 
 	// Senders wait while this many bytes of a connection are not written yet.

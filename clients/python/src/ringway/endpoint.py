@@ -45,7 +45,7 @@ QUIET_SECONDS = 0.5
 """The silence after which a connection to a cluster is tested with a ping."""
 LATE_SECONDS = 0.25
 """How long a ping or a greeting may take before the other hosts of a cluster are asked."""
-GRACE_SECONDS = 0.75
+GRACE_SECONDS = 0.5
 """How long the own host has to greet, if another one does so for the same leader."""
 OTHERS_SECONDS = 0.5
 """How long other hosts may take after the own addresses have failed. They may be out of reach."""

@@ -21,7 +21,7 @@ const QUIET: Duration = Duration::from_millis(500);
 /// How long a ping or a greeting may take before other hosts are asked.
 const LATE: Duration = Duration::from_millis(250);
 /// How long the own host has to greet, if another one does so for the same leader.
-const GRACE: Duration = Duration::from_millis(750);
+const GRACE: Duration = Duration::from_millis(500);
 /// How long other hosts may take after the own address has failed. They may be out of reach.
 const OTHERS: Duration = Duration::from_millis(500);
 /// The interval at which a connection looks for the result of its inquiry.

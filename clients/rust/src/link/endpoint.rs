@@ -142,6 +142,18 @@ impl<L: Link> Endpoint<L> {
         }
     }
 
+    /// Ends the connection if nothing is under way on it. After an outage it may lead to the failed
+    /// host too, and the next request would need long to find that out.
+    pub fn end_if_unused(&self) {
+        let Some(link) = self.inner().link.clone() else { return };
+        let mut mux = link.shared().mux();
+        if mux.busy() == 0 && !mux.has_unsent() {
+            mux.fail(Loss::Closed);
+            drop(mux);
+            link.end(Loss::Closed);
+        }
+    }
+
     /// The connection, if there is a usable one.
     #[inline]
     pub fn ready(&self) -> Option<Arc<L>> {
@@ -279,7 +291,11 @@ impl<L: Link> Endpoint<L> {
         let stands = inner.link.as_ref().is_some_and(|link| link.shared().mux().is_usable());
         if !stands && std::mem::take(&mut inner.is_up) {
             let is_clean = inner.link.as_ref().is_some_and(|it| it.shared().mux().has_clean_end());
-            self.state.has_lost(is_clean || error.code() == Some(Code::Draining));
+            let is_planned = is_clean || error.code() == Some(Code::Draining);
+            if !is_planned && inner.link.iter().any(|it| !it.shared().server.hosts.is_empty()) {
+                self.state.tell_of_outage();
+            }
+            self.state.has_lost(is_planned);
         }
     }
 

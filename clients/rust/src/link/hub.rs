@@ -231,6 +231,10 @@ impl<L: Link> Hub<L> {
         until: Instant,
         patience: Duration,
     ) -> Result<(Arc<L>, Arc<Endpoint<L>>), Error> {
+        if self.state.take_outage() {
+            self.bootstrap.end_if_unused();
+            self.shards().endpoints.iter().for_each(|shard| shard.end_if_unused());
+        }
         if let Some(server) = self.state.take_election() {
             self.bootstrap.end_if_replaced(&server);
             self.shards().endpoints.iter().for_each(|shard| shard.end_if_replaced(&server));

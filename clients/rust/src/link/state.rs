@@ -35,6 +35,8 @@ pub(crate) struct ClientState {
     /// The greeting of a new leader, until the hub has seen it.
     elected: Mutex<Option<Server>>,
     has_elected: AtomicBool,
+    /// Whether a connection to a cluster has broken, until the hub has seen that.
+    has_outage: AtomicBool,
 }
 
 impl ClientState {
@@ -54,6 +56,17 @@ impl ClientState {
         self.has_elected.load(Ordering::Relaxed).then_some(())?;
         self.has_elected.store(false, Ordering::Relaxed);
         self.elected.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Notes that a connection to a cluster has broken.
+    pub fn tell_of_outage(&self) {
+        self.has_outage.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true once after that.
+    #[inline]
+    pub fn take_outage(&self) -> bool {
+        self.has_outage.load(Ordering::Relaxed) && self.has_outage.swap(false, Ordering::Relaxed)
     }
 
     fn up(&self) -> MutexGuard<'_, usize> {
