@@ -187,7 +187,7 @@ k6: ## test the scripts in scripts/k6 with the debug build; RINGWAY=PROGRAM test
 
 .PHONY: options
 options: ## write openapi.json, and what derives from the tables of options and operations
-	WRITE_DERIVED=yes cargo test --quiet --package ringway-jobs --test derived
+	WRITE_DERIVED=yes cargo test --quiet --package ringway-requests --test derived
 	@$(MAKE) proto
 	WRITE_DERIVED=yes cargo test --quiet --package ringway-gateway --lib http::openapi
 

@@ -15,7 +15,7 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # In the folder of the main build, so that the libraries that both use are built once.
 export CARGO_TARGET_DIR=$target
 
-cd bridge
+cd tools/bridge
 cargo fmt --check
 # Clippy lints while it compiles, because `cargo clippy` would go through all libraries once more.
 # librdkafka ignores Cargo's profile, and CFLAGS would make Cargo build aws-lc again.
@@ -28,7 +28,7 @@ tests --all-targets --no-run
 [[ ${1:-} != build ]] || exit 0
 
 if [[ ! -x ${RINGWAY:-} ]]; then
-  (cd .. && cargo build --release --quiet --package ringway)
+  (cd ../.. && cargo build --release --quiet --package ringway)
   RINGWAY=$target/release/ringway
 fi
 environment=$target/kafka

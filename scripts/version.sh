@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml) number='[0-9]+\.[0-9]+\.[0-9]+' stale=
 declare -A before=( # what stands before the version in each file
   [Cargo.toml]='^ringway-.* version = "'
-  [bridge/Cargo.toml]='^version = "'
+  [tools/bridge/Cargo.toml]='^version = "'
   [clients/go/version.go]='^const Version = "'
   [clients/python/src/ringway/version.py]='^VERSION = "'
   [deploy/kubernetes.yml]='/ringway:'
@@ -22,6 +22,6 @@ for file in "${!before[@]}"; do
 done
 [[ -z $stale ]] || { echo "version: $version is not in$stale: run $0" >&2; exit 1; }
 [[ ${1:-} != --check ]] || exit 0
-for workspace in . bridge tests/fuzz/guided; do
+for workspace in . tools/bridge tests/fuzz/guided; do
   cargo update --quiet --workspace --manifest-path $workspace/Cargo.toml
 done

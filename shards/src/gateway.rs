@@ -97,7 +97,7 @@ pub trait Gateway: Debug + Send + Sync {
 
 /// Returns entries for the list of what needs attention, and how many more hosts of a cluster may
 /// fail. A shard calls it, so it must not wait.
-pub type Findings = Box<dyn Fn() -> (Vec<ringway_jobs::attention::Entry>, Option<i32>)>;
+pub type Findings = Box<dyn Fn() -> (Vec<ringway_requests::attention::Entry>, Option<i32>)>;
 
 /// The gateway on one shard.
 pub trait Acceptor {

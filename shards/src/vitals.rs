@@ -3,8 +3,8 @@
 //! A shard judges itself about once a second while it runs. It needs no timer for that, since a
 //! shard that sleeps has no load and refuses nothing.
 
-use ringway_jobs::attention::{Cause, Entry};
 use ringway_protocol::Code;
+use ringway_requests::attention::{Cause, Entry};
 
 use crate::stats::ShardStats;
 use crate::world::Now;

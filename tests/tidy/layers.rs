@@ -52,7 +52,7 @@ const CLUSTER_LAYERS: &[&[&str]] = &[
     &["limits"],
 ];
 
-const CLUSTER: &str = "crates/cluster/src/";
+const CLUSTER: &str = "server/cluster/src/";
 const QUEUE: &str = "crates/queue/src/";
 /// The methods through which `operations` may reach the layer above.
 const HOOKS: &str = "crates/queue/src/jobs/hooks.rs";

@@ -7,7 +7,7 @@ const EXEMPT: [&str; 3] = ["tests/common/waiting.rs", "tests/released/", "tests/
 
 /// Loops that sleep, one row for each, and why they are more than a wait.
 const SLEEPING_LOOPS: &[(&str, &str)] = &[
-    ("bridge/tests/bridges/kafka.rs", "it paces a producer"),
+    ("tools/bridge/tests/bridges/kafka.rs", "it paces a producer"),
     ("clients/rust/tests/plane/dropping.rs", "it is a slow consumer"),
     ("clients/rust/tests/plane/restarts.rs", "the connection may have closed before the wait"),
     ("shards/tests/faults/descriptors.rs", "it asserts that a neighbour stays served"),

@@ -106,17 +106,6 @@ pub use requests::{
     ListedGroup, MoveOptions, MovedAll, Outcome, Paused, Progress, Renamed, Retry,
     SubscribeOptions, TakeOptions, Transferred,
 };
-/// The options of a queue by their names.
-pub use ringway_jobs::definition::{Patch as QueuePatch, Value as OptionValue};
-/// What uses the memory and the disk of a server.
-pub use ringway_jobs::usage::{HostUsage, QueueUsage, Usage, Used};
-/// The values of job control.
-pub use ringway_jobs::words::{
-    Attributes as ScheduleAttributes, Begin as JobBegin, Begun as JobBegun, Controls,
-    Failure as JobFailure, FullSchedule, Job, JobList, JobPage, LabelledJob,
-    Refusal as ScheduleRefusal, Rule as ScheduleRule, Run as ScheduleRun, Schedule,
-    State as JobState, Summary, Watched,
-};
 pub use ringway_protocol::greeting::{ServerId, Welcome};
 pub use ringway_protocol::record::{CORRELATION, PART, PARTS, REPLY_TO, SESSION};
 pub use ringway_protocol::reply::{Published, PutOutcome, PutRun, Removal, Settlement, Standing};
@@ -126,6 +115,17 @@ pub use ringway_protocol::request::{
 pub use ringway_protocol::{
     Attribute, Code, FullPolicy, GroupId, LeaseId, Level, PriorityOrder, QueueId, QueueOptions,
     Record, Reply, Request, SpreadOrder, SubscriptionId,
+};
+/// The options of a queue by their names.
+pub use ringway_requests::definition::{Patch as QueuePatch, Value as OptionValue};
+/// What uses the memory and the disk of a server.
+pub use ringway_requests::usage::{HostUsage, QueueUsage, Usage, Used};
+/// The values of job control.
+pub use ringway_requests::words::{
+    Attributes as ScheduleAttributes, Begin as JobBegin, Begun as JobBegun, Controls,
+    Failure as JobFailure, FullSchedule, Job, JobList, JobPage, LabelledJob,
+    Refusal as ScheduleRefusal, Rule as ScheduleRule, Run as ScheduleRun, Schedule,
+    State as JobState, Summary, Watched,
 };
 /// The ending of the names of queues that belong to workflows.
 pub use ringway_workflows::SUFFIX as WORKFLOW_SUFFIX;

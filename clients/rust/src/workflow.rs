@@ -61,7 +61,7 @@ impl<L: Link> Flow<L> {
     }
 
     async fn ask_text(&self, deadline: Deadline, ask: &Ask) -> Result<String, Error> {
-        let ask = ringway_jobs::words::to_json(ask);
+        let ask = ringway_requests::words::to_json(ask);
         let queue: QueueId = self.queue.id().await?;
         let request = |queue| Request::Workflow { queue, ask: &ask };
         let reply = self.queue.hub.call_on_within(deadline, queue, request, |reply| match reply {

@@ -6,10 +6,10 @@
 //!
 //! The table has a fixed size. When it is full, queues that are in use replace quiet ones.
 
-use ringway_jobs::words;
-use ringway_jobs::words::{MINUTE_MS, Minute};
 use ringway_protocol::name::is_internal;
 use ringway_protocol::{QueueId, Rejection};
+use ringway_requests::words;
+use ringway_requests::words::{MINUTE_MS, Minute};
 
 use crate::clock::Now;
 use crate::state::queue::Queue;

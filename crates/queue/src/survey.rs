@@ -6,11 +6,11 @@ mod letters;
 
 use std::collections::BTreeSet;
 
-use ringway_jobs::attention::{Cause, Entry};
-use ringway_jobs::survey::{
+use ringway_protocol::QueueId;
+use ringway_requests::attention::{Cause, Entry};
+use ringway_requests::survey::{
     ENTRIES_MAX, Place, QUEUES_MAX, Rank, Ranked, SECTION_MAX, Sort, Survey, Surveyed,
 };
-use ringway_protocol::QueueId;
 
 pub use self::consumers::consumers;
 use crate::clock::Now;

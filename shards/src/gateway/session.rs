@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use ringway_jobs::attention::{Cause, Entry};
 use ringway_protocol::{BlobId, LeaseId, Permission, QueueId, Rejection, Request, copy};
+use ringway_requests::attention::{Cause, Entry};
 
 use super::Shared;
 use super::requests::{ENDED, PendingReply, Requests};

@@ -9,13 +9,13 @@ mod reception;
 mod spread;
 mod together;
 
-use ringway_jobs::operations::{has_operation, key_of, may_sleep};
 use ringway_protocol::options::OPTIONS_BYTES;
 use ringway_protocol::options::PoolKind;
 use ringway_protocol::request::Take;
 use ringway_protocol::{
     BlobId, Code, Frame, Header, Kind, QueueId, QueueName, Rejection, Request, Target,
 };
+use ringway_requests::operations::{has_operation, key_of, may_sleep};
 
 use super::connection::{Connection, Liveness, Phase, Stall};
 use super::decode::{Flow, Serve};

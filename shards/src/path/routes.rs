@@ -5,8 +5,8 @@
 //! of the connection dispatches by it. The shard of the queue reads it again, because the other
 //! shard may not have heard yet that the queue is spread.
 
-use ringway_jobs::words::{Ask, from_json};
 use ringway_protocol::{Code, Frame, Kind, LeaseId, Rejection, Request};
+use ringway_requests::words::{Ask, from_json};
 
 use crate::queue::{NO_BLOBS, NOT_SPREAD};
 

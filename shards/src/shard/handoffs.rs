@@ -1,9 +1,9 @@
 //! The stages for work between shards: requests and replies that other shards have handed over, and
 //! cross-shard operations.
 
-use ringway_jobs::operations::has_operation;
 use ringway_protocol::frame::REPLY;
 use ringway_protocol::{Frame, HEADER_BYTES, Header, Kind, QueueId};
+use ringway_requests::operations::has_operation;
 
 use super::Shard;
 use crate::limits::HANDOFFS_PER_TURN_MAX;

@@ -1,7 +1,7 @@
 //! Evicts and loads payloads, and repeats the requests that have waited for them.
 
-use ringway_jobs::operations::may_sleep;
 use ringway_protocol::{Code, Frame, Kind, Rejection, Request};
+use ringway_requests::operations::may_sleep;
 
 use super::Shard;
 use crate::limits::{

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::survey::{Close, Connected, Listed, Place};
 use ringway_protocol::greeting::client_name;
+use ringway_requests::survey::{Close, Connected, Listed, Place};
 
 use super::Shard;
 use crate::path::perform::survey::Deferred;

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ringway_jobs::operations::Operation;
 use ringway_protocol::name::{REPLIES_PREFIX, REPORTS};
 use ringway_protocol::{Code, Frame, Kind, Permission, QueueId, Rejection};
+use ringway_requests::operations::Operation;
 
 use super::failures::Failures;
 use super::replies::folder_of;

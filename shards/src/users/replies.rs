@@ -5,8 +5,6 @@
 //! below `ringway-replies/user-HASH/`, where the hash is that of the user's name. So a queue's name
 //! says whose it is, on every shard and after every restart, and clients need not know their user.
 
-use ringway_jobs::operations::key_of;
-use ringway_jobs::words::{Ask, from_json, to_json};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::name::REPLIES_PREFIX;
 use ringway_protocol::record::{self, REPLY_TO, RESTRICTED};
@@ -15,6 +13,8 @@ use ringway_protocol::{
     Attribute, Code, Frame, HEADER_BYTES, Kind, Permission, Record, Records, Rejection, Request,
     Tags,
 };
+use ringway_requests::operations::key_of;
+use ringway_requests::words::{Ask, from_json, to_json};
 use ringway_workflows::{SUFFIX, names_step};
 
 use super::{Gate, hash};

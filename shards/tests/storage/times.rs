@@ -46,7 +46,8 @@ fn messages_that_were_being_moved_come_back_soon() {
         let store = stores.at(0);
         let queue = store.open(&name_in(0)).expect("it was declared");
         let (spans, mut taken) = (store.spans(queue).expect("it is there"), Taken::new());
-        let mut portion = ringway_jobs::moves::Portion { spans, limit: 1, ..Default::default() };
+        let mut portion =
+            ringway_requests::moves::Portion { spans, limit: 1, ..Default::default() };
         store.lease_portion(queue, &mut portion, now, &mut taken).expect("the queue is there");
         assert_eq!(taken.count, 1);
     });

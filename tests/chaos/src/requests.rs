@@ -43,7 +43,7 @@ const LOAD: Duration = Duration::from_secs(6);
 const PATIENCE: Duration = Duration::from_secs(900);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
-const OPENAPI: &str = include_str!("../../../crates/gateway/src/http/openapi.json");
+const OPENAPI: &str = include_str!("../../../server/gateway/src/http/openapi.json");
 
 type Checked<T = ()> = Result<T, String>;
 

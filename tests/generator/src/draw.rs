@@ -452,7 +452,7 @@ pub(crate) fn shorten(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ringway_jobs::operations;
+    use ringway_requests::operations;
 
     use super::*;
 

@@ -4,9 +4,9 @@
 mod strain;
 
 use ringway_checker::chance::Chance;
-use ringway_jobs::definition::{OPTIONS, QueueOption};
-use ringway_jobs::operations;
 use ringway_protocol::Kind;
+use ringway_requests::definition::{OPTIONS, QueueOption};
+use ringway_requests::operations;
 
 use crate::draw::Attribute;
 

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 use ringway_client::{MovedAll, Options, QueuePatch};
-use ringway_jobs::definition::{Definition, QueueOption, Type};
+use ringway_requests::definition::{Definition, QueueOption, Type};
 
 use super::*;
 use crate::outcomes::ask;

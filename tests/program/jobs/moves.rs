@@ -295,10 +295,9 @@ fn a_cancelled_move_has_ended_when_its_call_returns() {
             while !moving.is_finished() {
                 client.cancel_moves().unwrap();
             }
-            moving
-                .join()
-                .unwrap()
-                .is_err_and(|why| why.code() == Some(ringway_jobs::queues::MOVE_UNFINISHED.code))
+            moving.join().unwrap().is_err_and(|why| {
+                why.code() == Some(ringway_requests::queues::MOVE_UNFINISHED.code)
+            })
         })
     });
     assert_eq!(client.cancel_moves().unwrap(), 0);

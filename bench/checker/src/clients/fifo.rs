@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use ringway_jobs::queues::{self, Delivered, Found, OwnLease, Step};
-use ringway_jobs::words::{Ask, Controls, from_json, to_json};
 use ringway_protocol::reply::Delivery;
 use ringway_protocol::request::{DEAD_LETTER, Failed, Finish, Outcome, Range, Take, encode_settle};
 use ringway_protocol::{Attribute, Kind, LeaseId, QueueId, QueueOptions, Records, Reply, Request};
+use ringway_requests::queues::{self, Delivered, Found, OwnLease, Step};
+use ringway_requests::words::{Ask, Controls, from_json, to_json};
 
 use super::script::{Script, Turn};
 use super::take;

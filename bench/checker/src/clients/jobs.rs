@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringway_jobs::words::{Ask, Controls, Job, Rule, State, from_json, to_json};
 use ringway_protocol::limits::DURATION_MS_MAX;
 use ringway_protocol::record::{self, ID, TENANT};
 use ringway_protocol::reply::Delivery;
 use ringway_protocol::request::{DEAD_LETTER, Failed, Finish, Outcome, Put, Range, Take};
 use ringway_protocol::{Attribute, Code, QueueId, Records, Reply, Request};
+use ringway_requests::words::{Ask, Controls, Job, Rule, State, from_json, to_json};
 
 use super::script::{Script, Turn};
 use super::take;

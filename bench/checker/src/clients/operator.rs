@@ -1,12 +1,12 @@
 //! A script for an operator. It pauses a queue, and then reads the lists of the whole server while
 //! the other clients change them. Each survey must report that queue exactly once.
 
-use ringway_jobs::attention::Cause;
-use ringway_jobs::survey::{
+use ringway_protocol::{Reply, Request};
+use ringway_requests::attention::Cause;
+use ringway_requests::survey::{
     Connected, Consuming, ENTRIES_MAX, Listed, Place, Survey, Surveyed, id_of,
 };
-use ringway_jobs::words::{Ask, from_json, to_json};
-use ringway_protocol::{Reply, Request};
+use ringway_requests::words::{Ask, from_json, to_json};
 
 use super::script::{Script, Turn};
 

@@ -6,12 +6,12 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use ringway_jobs::definition::Patch;
-use ringway_jobs::words::{Ask, Declare, FIRST_PARTITION, Passed, Refuse, from_json, to_json};
 use ringway_protocol::options::PoolKind;
 use ringway_protocol::reply::Delivery;
 use ringway_protocol::request::{Finish, Outcome, Range, Subscribe};
 use ringway_protocol::{Attribute, Code, GroupId, LeaseId, QueueId, QueueOptions, Reply, Request};
+use ringway_requests::definition::Patch;
+use ringway_requests::words::{Ask, Declare, FIRST_PARTITION, Passed, Refuse, from_json, to_json};
 
 use super::relay::has_messages;
 use super::script::{Script, Turn};

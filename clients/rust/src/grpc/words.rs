@@ -1,11 +1,11 @@
 //! Conversion between the types of this client and the messages of `proto/`.
 
-use ringway_jobs::words::{from_json, to_json};
 use ringway_proto as proto;
 use ringway_protocol::limits::RANGES_MAX;
 use ringway_protocol::reply::{Receipt, Run, Settlement};
 use ringway_protocol::request::Range;
 use ringway_protocol::{Attribute, Code, FullPolicy, Level, QueueOptions};
+use ringway_requests::words::{from_json, to_json};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

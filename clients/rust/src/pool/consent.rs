@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use ringway_jobs::words::TaskHandlers;
+use ringway_requests::words::TaskHandlers;
 use tokio::time::sleep;
 
 use super::{Claim, News, Outlet, PAUSE};

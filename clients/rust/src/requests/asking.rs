@@ -7,13 +7,13 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use ringway_jobs::words::{Ask, Withdraw};
 use ringway_protocol::limits::DOWNLOAD_BYTES_MAX;
 use ringway_protocol::name::REPLIES_PREFIX;
 use ringway_protocol::options::CALL_TTL_MS;
 use ringway_protocol::record::{ATTEMPT, CORRELATION, PART, PARTS, REPLY_TO};
 use ringway_protocol::request::Download;
 use ringway_protocol::{BlobId, Code, QueueId, QueueOptions, Reply, Request};
+use ringway_requests::words::{Ask, Withdraw};
 
 use super::queues::{declared, opened};
 use super::restoring::is_unknown;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use ringway_jobs::operations::Operation;
-use ringway_jobs::usage::{Start, Usage};
-use ringway_jobs::words::{
-    Ask, FIRST_PARTITION, FullRule, List, Page, Summary, Wait, WaitWatch, from_json, to_json,
-};
 use ringway_protocol::frame::Kind;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::{Code, QueueId, Reply, Request};
+use ringway_requests::operations::Operation;
+use ringway_requests::usage::{Start, Usage};
+use ringway_requests::words::{
+    Ask, FIRST_PARTITION, FullRule, List, Page, Summary, Wait, WaitWatch, from_json, to_json,
+};
 use serde::de::DeserializeOwned;
 
 use super::restoring::is_unknown;

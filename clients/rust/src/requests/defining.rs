@@ -1,10 +1,12 @@
 //! Declares and alters queues by a patch. For a server that knows no patches, the client completes
 //! them, and sends options and controls in requests of their own.
 
-use ringway_jobs::definition::{Definition, Patch, QueueOption};
-use ringway_jobs::words::{Ask, Controls, Declare, Defined, FIRST_PARTITION, from_json, to_json};
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::{Code, Level, QueueId, QueueOptions};
+use ringway_requests::definition::{Definition, Patch, QueueOption};
+use ringway_requests::words::{
+    Ask, Controls, Declare, Defined, FIRST_PARTITION, from_json, to_json,
+};
 
 use super::check_name;
 use crate::error::Error;

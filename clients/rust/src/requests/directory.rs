@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use ringway_jobs::definition::Patch;
-use ringway_jobs::words::{Controls, FullRule};
 use ringway_protocol::request::{DEFAULT_GROUP_NAME, GroupFlags};
 use ringway_protocol::{GroupId, Level, QueueId, QueueOptions};
+use ringway_requests::definition::Patch;
+use ringway_requests::words::{Controls, FullRule};
 
 /// Queues that are remembered. If there are more, the one that was stored first is forgotten.
 const REMEMBERED_MAX: usize = 65_536;

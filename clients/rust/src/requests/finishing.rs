@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use ringway_jobs::words::{Ask, Begin, Begun, Postpone};
 use ringway_protocol::frame::Kind;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::reply::Settlement;
 use ringway_protocol::request::{self, FINISH_BYTES, Finish, Range};
 use ringway_protocol::{Code, LeaseId, QueueId, Reply, Request};
+use ringway_requests::words::{Ask, Begin, Begun, Postpone};
 
 use super::restoring::is_unknown;
 use super::settling::in_time;
@@ -201,7 +201,7 @@ impl<L: crate::link::Link> crate::link::hub::Hub<L> {
     pub(crate) async fn name_handlers(
         &self,
         queue: QueueId,
-        handlers: ringway_jobs::words::TaskHandlers,
+        handlers: ringway_requests::words::TaskHandlers,
     ) -> Result<bool, Error> {
         self.send_control(self.deadline(), queue, &Ask::Handlers(handlers)).await
     }
@@ -213,7 +213,7 @@ impl<L: crate::link::Link> crate::link::hub::Hub<L> {
         taken: &Taken,
         index: u32,
     ) -> Result<Option<Settlement>, Error> {
-        use ringway_jobs::words::{Passed, Refuse};
+        use ringway_requests::words::{Passed, Refuse};
         let ask = Ask::Refuse(Refuse { lease: taken.lease.0, index });
         Ok(match self.send_control(self.deadline(), taken.queue, &ask).await? {
             Passed::Returned => Some(Settlement { settled: 1, ..Settlement::default() }),

@@ -3,14 +3,14 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ringway_jobs::definition::Value;
-use ringway_jobs::queues::{self, MOVE_UNFINISHED, MoveState};
-use ringway_jobs::words::{self, Ask};
 use ringway_protocol::limits::MOVE_MESSAGES_MAX;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::reply::Moved;
 use ringway_protocol::request::{HeaderFilter, Move};
 use ringway_protocol::{Code, GroupId, QueueId, Reply, Request};
+use ringway_requests::definition::Value;
+use ringway_requests::queues::{self, MOVE_UNFINISHED, MoveState};
+use ringway_requests::words::{self, Ask};
 
 use super::waiting::Waiting;
 use crate::error::Error;

@@ -1,8 +1,8 @@
 //! Renaming a queue, also if another shard owns the new name.
 
-use ringway_jobs::words::{JobList, State};
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::{Code, FullPolicy, Level, QueueId, QueueOptions};
+use ringway_requests::words::{JobList, State};
 
 use super::queues::Described;
 use super::{MoveOptions, MovedAll, Paused};

@@ -11,13 +11,13 @@
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use ringway_jobs::definition::{Definition, Patch};
-use ringway_jobs::words::{
-    Ask, Controls, Declare, Defined, FIRST_PARTITION, FullRule, FullSchedule, List, Page, to_json,
-};
 use ringway_protocol::reply::SHARD_COLUMNS;
 use ringway_protocol::request::{Binding, ChangeGroup, DEFAULT_GROUP_NAME, GroupOperation, Start};
 use ringway_protocol::{Code, Pattern, QueueId, QueueOptions, Reply, Request};
+use ringway_requests::definition::{Definition, Patch};
+use ringway_requests::words::{
+    Ask, Controls, Declare, Defined, FIRST_PARTITION, FullRule, FullSchedule, List, Page, to_json,
+};
 use ringway_workflows::words::Ask as FlowAsk;
 
 use super::directory::{Moment, Remembered, RememberedGroup};

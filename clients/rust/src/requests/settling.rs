@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use ringway_jobs::queues::{Ask, OwnLease};
-use ringway_jobs::words;
 use ringway_protocol::frame::Kind;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::reply::Settlement;
 use ringway_protocol::request::{BACK_OFF, DEAD_LETTER, Producer, Range};
 use ringway_protocol::{Code, LeaseId, QueueId, Reply, Request};
+use ringway_requests::queues::{Ask, OwnLease};
+use ringway_requests::words;
 
 use super::restoring::is_unknown;
 use super::traffic::check_batch;

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use event_listener::Event as Signal;
-use ringway_jobs::words::{self, FailureCall, from_json};
 use ringway_protocol::record::TASK;
+use ringway_requests::words::{self, FailureCall, from_json};
 use ringway_workflows::words::payload;
 use tokio::sync::mpsc::UnboundedSender;
 

@@ -9,7 +9,7 @@ const PACKAGES: [&str; 7] = [
     "ringway-tls",
     "ringway-values",
     "ringway-workflows",
-    "ringway-jobs",
+    "ringway-requests",
     "ringway-proto",
     "ringway-client",
 ];

@@ -1,8 +1,8 @@
 //! Keeps the [gauges](crate::state::gauges) of the queues up to date.
 
-use ringway_jobs::attention::Cause;
 use ringway_protocol::QueueId;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
+use ringway_requests::attention::Cause;
 
 use crate::clock::Now;
 use crate::state::gauges::Surroundings;

@@ -1,6 +1,6 @@
 //! Shows the accounts of a store to an operator.
 
-use ringway_jobs::usage::{QueueUsage, Usage, Used};
+use ringway_requests::usage::{QueueUsage, Usage, Used};
 
 use super::measure;
 use crate::log::share::Bytes;

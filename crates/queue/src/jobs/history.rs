@@ -1,8 +1,8 @@
 //! The history of a store: finished instances, the outcomes of tracked jobs, and dead jobs. It is
 //! read from the disk when a request needs it, and is forgotten early when work needs its room.
 
-use ringway_jobs::words::Ask;
 use ringway_protocol::{Code, QueueId, Rejection};
+use ringway_requests::words::Ask;
 use ringway_workflows::{Change as Part, Size};
 
 use crate::clock::Now;

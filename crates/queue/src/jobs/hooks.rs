@@ -1,10 +1,10 @@
 //! The only methods of this layer that `operations` may call. Each reports an event of a queue or
 //! of its messages, to which jobs, workflows and moves react.
 
-use ringway_jobs::definition::Features;
-use ringway_jobs::words::to_json;
 use ringway_protocol::request::Put;
 use ringway_protocol::{QueueId, QueueName, QueueOptions, Rejection, Tags};
+use ringway_requests::definition::Features;
+use ringway_requests::words::to_json;
 
 use crate::clock::Now;
 use crate::log::cache::{Load, Want};

@@ -5,10 +5,10 @@
 
 mod following;
 
-use ringway_jobs::moves::{DeadJob, Plan};
-use ringway_jobs::queues::{MOVE_UNFINISHED, MoveState};
-use ringway_jobs::words::{LabelledJob, Moved, State, to_json};
 use ringway_protocol::{Code, QueueId, Rejection, record};
+use ringway_requests::moves::{DeadJob, Plan};
+use ringway_requests::queues::{MOVE_UNFINISHED, MoveState};
+use ringway_requests::words::{LabelledJob, Moved, State, to_json};
 
 use crate::clock::Now;
 use crate::log::cache::COLD;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use ringway_jobs::words::{Controls, State, Watched, from_json};
 use ringway_protocol::limits::TAKE_MESSAGES_MAX;
 use ringway_protocol::{Code, QueueId, Rejection};
+use ringway_requests::words::{Controls, State, Watched, from_json};
 
 use crate::clock::{Now, deadline_ns};
 use crate::log::changes::{Change, UNFIT};

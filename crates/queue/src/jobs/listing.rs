@@ -3,8 +3,8 @@
 //! A page continues after `uSEQUENCE` among the unfinished jobs, or after `fHASH-ENDED` among the
 //! finished ones.
 
-use ringway_jobs::words::{JobList, JobPage, State, Summary};
 use ringway_protocol::{Code, QueueId, Rejection};
+use ringway_requests::words::{JobList, JobPage, State, Summary};
 
 use crate::clock::Now;
 use crate::log::changes::job::OUTCOMES;

@@ -10,12 +10,12 @@ mod dead_letters;
 mod released;
 mod storing;
 
-use ringway_jobs::moves::{self, Plan, Source, Task};
-use ringway_jobs::queues::{MoveState, MoveTask, Order};
-use ringway_jobs::words::{Move, to_json};
 use ringway_protocol::limits::MOVE_MESSAGES_MAX;
 use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_protocol::{Code, GroupId, QueueId, QueueName, Rejection};
+use ringway_requests::moves::{self, Plan, Source, Task};
+use ringway_requests::queues::{MoveState, MoveTask, Order};
+use ringway_requests::words::{Move, to_json};
 
 use crate::clock::Now;
 use crate::limits::{MOVES_KEPT_MAX, MOVES_MAX};

@@ -9,10 +9,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringway_jobs::words::State;
 use ringway_protocol::record::{AFTER, CORRELATION, OWNER, REPLY_TO};
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, QueueId, Record, Rejection};
+use ringway_requests::words::State;
 
 use super::letters::REPLACED;
 use crate::clock::Now;

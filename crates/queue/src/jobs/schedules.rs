@@ -5,14 +5,14 @@
 
 use std::ops::Bound;
 
-use ringway_jobs::words::{
-    Attributes, FullRule, FullSchedule, List, Next, Page, Rule, Run, to_json,
-};
-use ringway_jobs::{Recurrence, time_name};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::record::{ID, TASK, TENANT};
 use ringway_protocol::request::Put;
 use ringway_protocol::{Attribute, Code, QueueId, Records, Rejection, record};
+use ringway_requests::words::{
+    Attributes, FullRule, FullSchedule, List, Next, Page, Rule, Run, to_json,
+};
+use ringway_requests::{Recurrence, time_name};
 use ringway_workflows::words::payload;
 use ringway_workflows::{Refused, SUFFIX, check_headers, task_of_call};
 

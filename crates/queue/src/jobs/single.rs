@@ -3,8 +3,8 @@
 //! The table of jobs has only the sequence of an unfinished job. Its state is looked up among the
 //! messages of its group, so deliveries need not report it.
 
-use ringway_jobs::words::{LabelledJob, State, Withdraw};
 use ringway_protocol::{Code, QueueId, Rejection, record};
+use ringway_requests::words::{LabelledJob, State, Withdraw};
 
 use super::letters::{AWAITS_LETTER, NO_MESSAGE, REPLACED};
 use crate::clock::Now;

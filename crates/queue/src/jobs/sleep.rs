@@ -3,9 +3,9 @@
 
 use std::rc::Rc;
 
-use ringway_jobs::words::{LabelledJob, Wait as JobWait, WaitWatch, to_json};
 use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_protocol::{Code, QueueId, Rejection};
+use ringway_requests::words::{LabelledJob, Wait as JobWait, WaitWatch, to_json};
 use ringway_workflows::words::{Ask, Wait as InstanceWait};
 use xxhash_rust::xxh3::xxh3_64;
 

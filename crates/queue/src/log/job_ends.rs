@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringway_jobs::words::LabelledJob;
 use ringway_protocol::QueueId;
+use ringway_requests::words::LabelledJob;
 use ringway_workflows::tree_bytes;
 
 use crate::limits::{JOB_END_KEPT_NS, JOB_ENDS_BYTES_MAX};

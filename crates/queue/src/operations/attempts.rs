@@ -5,11 +5,11 @@
 //! attempt needs no round trip: if the pool is lost, the oldest jobs that it has not settled count
 //! as begun, one for each worker.
 
-use ringway_jobs::definition::attempts_ceiling;
-use ringway_jobs::words::{Begin, Begun, Postpone};
 use ringway_protocol::reply::{RangeVerdict, Settlement};
 use ringway_protocol::request::{BACK_OFF, DEAD_LETTER, Failed, Finish, Range, Ranges, Settle};
 use ringway_protocol::{LeaseId, QueueId, Record, Rejection};
+use ringway_requests::definition::attempts_ceiling;
+use ringway_requests::words::{Begin, Begun, Postpone};
 
 use crate::clock::Now;
 use crate::containers::slab::NIL;

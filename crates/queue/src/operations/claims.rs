@@ -1,9 +1,9 @@
 //! Refuses the requests for whose [indexes](crate::state::indexes) there is no memory, and holds
 //! back what failed messages would add: their dead letters, and the jobs of their handlers.
 
-use ringway_jobs::definition::Features;
 use ringway_protocol::request::{Put, Start};
 use ringway_protocol::{Code, QueueId, Rejection};
+use ringway_requests::definition::Features;
 
 use super::groups::position;
 use crate::clock::Now;

@@ -3,12 +3,12 @@
 //! A definition is checked as a whole before anything changes. Its changes are recorded in one
 //! turn, so they are in one entry of the log, and a crash keeps all of them or none.
 
-use ringway_jobs::definition::{
+use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
+use ringway_requests::definition::{
     Definition, Features, OPTIONS, Patch, UNLIMITED, lift_default_limits,
 };
-use ringway_jobs::interval_ns;
-use ringway_jobs::words::Controls;
-use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection};
+use ringway_requests::interval_ns;
+use ringway_requests::words::Controls;
 use ringway_workflows::{Refused, SUFFIX};
 
 use crate::clock::Now;

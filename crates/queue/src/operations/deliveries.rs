@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::definition::FIFO_SUFFIX;
-use ringway_jobs::queues::{Delivered, Found, OwnLease, Step};
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::{Code, GroupId, LeaseId, QueueId, Rejection};
+use ringway_requests::definition::FIFO_SUFFIX;
+use ringway_requests::queues::{Delivered, Found, OwnLease, Step};
 
 use crate::clock::{Now, deadline_ns};
 use crate::containers::slab::NIL;

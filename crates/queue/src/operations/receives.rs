@@ -4,8 +4,8 @@
 //! message's last delivery ends, the message is *overdue*: it becomes a dead letter only when a
 //! consumer asks for messages, and its receiver can delete it until then.
 
-use ringway_jobs::queues::Repeated;
 use ringway_protocol::{QueueId, Rejection};
+use ringway_requests::queues::Repeated;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::browse::leased_cursor;

@@ -4,9 +4,9 @@
 //! The server cannot tell which of two programs has the newer options. So a doubt about an option
 //! that removes messages is decided in favour of the messages.
 
-use ringway_jobs::definition::{Definition, Patch, QueueOption};
-use ringway_jobs::words::Declare;
 use ringway_protocol::{FullPolicy, QueueId, QueueOptions, Rejection};
+use ringway_requests::definition::{Definition, Patch, QueueOption};
+use ringway_requests::words::Declare;
 use ringway_workflows::Refused;
 
 use crate::clock::Now;

@@ -11,12 +11,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringway_jobs::attention::Cause;
-use ringway_jobs::definition::{FIFO_DEDUP_MS, FIFO_SUFFIX, UNLIMITED, lift_default_limits};
 use ringway_memory::prefetch;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::reply::ListEntry;
 use ringway_protocol::{Code, Level, QueueId, QueueName, QueueOptions, Rejection, SpreadOrder};
+use ringway_requests::attention::Cause;
+use ringway_requests::definition::{FIFO_DEDUP_MS, FIFO_SUFFIX, UNLIMITED, lift_default_limits};
 
 use super::queue::Queue;
 use crate::clock::Now;

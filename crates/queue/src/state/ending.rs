@@ -1,7 +1,7 @@
 //! Ends messages. Every path that ends one names its reason here, which gives the job its outcome,
 //! frees its id, and tells its caller or workflow. [`Queue::report_death`] reports dead letters.
 
-use ringway_jobs::words::State;
+use ringway_requests::words::State;
 
 use super::caller::Caller;
 use super::control::tracking;

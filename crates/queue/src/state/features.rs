@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::definition::Features;
-use ringway_jobs::moves::{self, Plan, Task, Trail};
-use ringway_jobs::words::{Controls, from_json, to_json};
 use ringway_protocol::{Code, LeaseId, Rejection};
+use ringway_requests::definition::Features;
+use ringway_requests::moves::{self, Plan, Task, Trail};
+use ringway_requests::words::{Controls, from_json, to_json};
 
 use super::queue::Queue;
 use crate::containers::wheel::TimerId;

@@ -4,10 +4,10 @@
 //! queue, so requests pay nothing for it. Rules that depend on time store when they will apply.
 //! Times are seconds of the monotonic clock, counted from 1 so that 0 can stand for none.
 
-use ringway_jobs::attention::Cause;
-use ringway_jobs::survey::Totals;
 use ringway_protocol::QueueId;
 use ringway_protocol::name::is_internal;
+use ringway_requests::attention::Cause;
+use ringway_requests::survey::Totals;
 
 use super::groups::Group;
 use super::queue::Queue;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::words::to_json;
 use ringway_protocol::record::{ON_FAILURE, check_label};
 use ringway_protocol::{Code, Record, Rejection};
+use ringway_requests::words::to_json;
 
 use super::queue::Queue;
 use crate::containers::heap::heap;

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use ringway_jobs::moves::{Filter, HeldKeys};
 use ringway_protocol::reply::{GROUP_COLUMNS, QUEUE_COLUMNS};
 use ringway_protocol::{Level, QueueId, QueueName, QueueOptions, SpreadOrder};
+use ringway_requests::moves::{Filter, HeldKeys};
 
 use super::control::Control;
 use super::dedup::Memory;

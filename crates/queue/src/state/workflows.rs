@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use ringway_jobs::words::to_json;
 use ringway_protocol::QueueId;
+use ringway_requests::words::to_json;
 use ringway_workflows::{Change as Part, Question, Trouble, Workflow, tree_bytes};
 
 use crate::clock::Now;

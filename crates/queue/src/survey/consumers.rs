@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::survey::{Consuming, Listed, Place};
+use ringway_requests::survey::{Consuming, Listed, Place};
 
 use super::{ROWS_PER_QUEUE, Sight, walk};
 use crate::containers::slab::NIL;

@@ -1,9 +1,9 @@
 //! Puts into words why a queue needs attention, and what helps.
 
-use ringway_jobs::attention::{Cause, Entry, quoted};
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::{QueueId, record};
+use ringway_requests::attention::{Cause, Entry, quoted};
 use ringway_values::several;
 use ringway_workflows::SUFFIX;
 use ringway_workflows::words::List;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::survey::{FailureGroup, Letter, Letters, LettersPage};
 use ringway_protocol::request::{Browse, MessageState};
 use ringway_protocol::{QueueId, Rejection, record};
+use ringway_requests::survey::{FailureGroup, Letter, Letters, LettersPage};
 
 use crate::clock::Now;
 use crate::log::dead_letter::QUEUE_HEADER;

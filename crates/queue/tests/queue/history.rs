@@ -1,6 +1,5 @@
 //! The last hour of the queues, with simulated time.
 
-use ringway_jobs::words::MINUTE_MS;
 use ringway_protocol::request::Put;
 use ringway_protocol::{QueueId, QueueOptions, Records, record};
 use ringway_queue::Now;
@@ -8,6 +7,7 @@ use ringway_queue::history::{History, SERIES_MAX};
 use ringway_queue::partitions::Partitions;
 use ringway_queue::stores::Stores;
 use ringway_queue::{StoreConfig, Stored};
+use ringway_requests::words::MINUTE_MS;
 
 struct Stage {
     stores: Stores,

@@ -1,11 +1,11 @@
 //! Quotas limit the messages and bytes of all queues whose names have a prefix.
 
-use ringway_jobs::words::Rule;
 use ringway_protocol::request::{DEAD_LETTER, GroupFlags, Put, Start, Take};
 use ringway_protocol::{Code, GroupId, QueueId, QueueOptions, Records};
 use ringway_queue::limits::QUOTAS_MAX;
 use ringway_queue::origin::Origin;
 use ringway_queue::{Admission, Quota, Quotas, Store, StoreConfig, Stored, Taken};
+use ringway_requests::words::Rule;
 
 use crate::leases::stage::Stage;
 use crate::support::spec::Spec;

@@ -5,11 +5,11 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use ringway_jobs::words::from_json;
 use ringway_protocol::request::{Finish, Outcome, Range};
 use ringway_protocol::{Attribute, Level, QueueId, QueueName, QueueOptions};
 use ringway_queue::cache::Cache;
 use ringway_queue::{Payloads, Replay, StoreConfig};
+use ringway_requests::words::from_json;
 use ringway_workflows::words::{Ask, Start};
 
 use crate::leases::stage::Stage;

@@ -6,14 +6,14 @@
 use std::ops::Deref;
 use std::rc::Rc;
 
-use ringway_jobs::operations::Operation;
-use ringway_jobs::queues;
-use ringway_jobs::words::{Ask, Declare, from_json};
 use ringway_protocol::name::REPORTS;
 use ringway_protocol::pattern::Pattern;
 use ringway_protocol::{
     Code, Frame, Header, Kind, Permission, QueueId, Rejection, Request, Tags, Target,
 };
+use ringway_requests::operations::Operation;
+use ringway_requests::queues;
+use ringway_requests::words::{Ask, Declare, from_json};
 
 use super::{Dispatcher, messages_put, stall};
 use crate::origin::UserId;

@@ -50,8 +50,6 @@ use crate::path::perform::{Asker, Performed, Performer};
 use crate::queue::{Allowance, Demand, Return, Store};
 use crate::storage::replicated::add_section;
 use crate::world::Outgoing;
-use ringway_jobs::moves::{Arrival, Spans};
-use ringway_jobs::words::{from_json, to_json};
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::options::OPTIONS_BYTES;
 use ringway_protocol::record;
@@ -61,6 +59,8 @@ use ringway_protocol::{
     Code, Frame, Header, Kind, Level, QueueId, QueueOptions, Records, Rejection, SpreadOrder,
     SubscriptionId, frame,
 };
+use ringway_requests::moves::{Arrival, Spans};
+use ringway_requests::words::{from_json, to_json};
 
 /// Tells a shard about a change of the tables that every shard keeps.
 pub const TELL: u8 = 0x70;

@@ -419,7 +419,7 @@ impl Performer {
         let header = Attribute::Header { name: QUEUE_HEADER, value: name.as_bytes() };
         record::write(&mut records, &[header], report.as_bytes());
         self.send(Posting { queue: REPORTS.to_owned(), records, count: 1 }, Sender::Pool);
-        if let Some(cause) = ringway_jobs::attention::cause_of_pool(json) {
+        if let Some(cause) = ringway_requests::attention::cause_of_pool(json) {
             self.stores.of(queue).note_pool(queue, cause, self.now);
         }
         Ok(())

@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use ringway_jobs::operations::Operation;
-use ringway_jobs::queues::Ask as OfQueue;
-use ringway_jobs::words::{
+use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Rejection, Reply};
+use ringway_requests::operations::Operation;
+use ringway_requests::queues::Ask as OfQueue;
+use ringway_requests::words::{
     Ask, Attributes, FullSchedule, LabelledJob, List, Next, Page, Wait, from_json, to_json,
 };
-use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Rejection, Reply};
 use ringway_workflows::Refused;
 
 use super::define::Patching;

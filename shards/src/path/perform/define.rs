@@ -1,11 +1,11 @@
 //! Declares and alters queues with options: checks the permissions, and lets the store apply them.
 
-use ringway_jobs::definition::{Definition, Patch, Value};
-use ringway_jobs::operations::key_of;
-use ringway_jobs::words::{Ask, Declare, Defined, from_json, to_json};
 use ringway_protocol::{
     Code, Frame, Permission, QueueId, QueueName, QueueOptions, Rejection, Request,
 };
+use ringway_requests::definition::{Definition, Patch, Value};
+use ringway_requests::operations::key_of;
+use ringway_requests::words::{Ask, Declare, Defined, from_json, to_json};
 use ringway_workflows::Refused;
 
 use super::Performer;

@@ -1,13 +1,13 @@
 //! Begins the moves of clients, and gives their messages to the operations that carry them.
 
-use ringway_jobs::moves::Portion;
-use ringway_jobs::words::{Move, from_json, to_json};
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::limits::ATTRIBUTE_VALUE_BYTES_MAX;
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::{
     Code, Frame, Header, Kind, Permission, QueueId, Record, Rejection, Request,
 };
+use ringway_requests::moves::Portion;
+use ringway_requests::words::{Move, from_json, to_json};
 use ringway_workflows::Refused;
 
 use super::{Asker, Performed, Performer};

@@ -1,10 +1,10 @@
 //! Gives jobs, instances and schedules their owners. A user who may only put into a queue sees and
 //! changes only its own.
 
-use ringway_jobs::queues::SENT;
 use ringway_protocol::record::{self, AFTER, CORRELATION, OWNER, SENDER};
 use ringway_protocol::request::{Producer, Put};
 use ringway_protocol::{Code, Kind, Permission, QueueId, Record, Records, Rejection, Tags};
+use ringway_requests::queues::SENT;
 use ringway_workflows::{Refused, names_step};
 
 use super::{DRAINING, Performer};

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::queues::Repeated;
 use ringway_protocol::{Code, QueueId, Rejection};
+use ringway_requests::queues::Repeated;
 
 use super::Performer;
 use crate::limits::{ATTEMPT_NS, ATTEMPTS_MAX};

@@ -1,12 +1,12 @@
 //! Carries out the requests about a queue's settings, single deliveries, and background moves.
 
-use ringway_jobs::definition::{FIFO_SUFFIX, UNLIMITED, lift_default_limits};
-use ringway_jobs::queues::{Ask, Definition, Delivered, Found, Step};
-use ringway_jobs::words::to_json;
 use ringway_protocol::name::is_internal;
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::request::{Range, Ranges, Settle};
 use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, QueueName, Rejection};
+use ringway_requests::definition::{FIFO_SUFFIX, UNLIMITED, lift_default_limits};
+use ringway_requests::queues::{Ask, Definition, Delivered, Found, Step};
+use ringway_requests::words::to_json;
 use ringway_workflows::{Refused, SUFFIX};
 
 use super::Performer;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringway_jobs::attention::{Cause, Entry};
-use ringway_jobs::survey::{Close, Connected, Consuming, Listed, Place, Survey, Surveyed};
 use ringway_protocol::{Permission, QueueId, Rejection};
+use ringway_requests::attention::{Cause, Entry};
+use ringway_requests::survey::{Close, Connected, Consuming, Listed, Place, Survey, Surveyed};
 
 use super::Performer;
 use crate::gateway::Findings;

@@ -2,8 +2,8 @@
 
 use std::sync::Weak;
 
-use ringway_jobs::usage::{HostUsage, Usage};
 use ringway_protocol::{Code, Permission, QueueId, Rejection};
+use ringway_requests::usage::{HostUsage, Usage};
 
 use super::Performer;
 use crate::limits::LARGE_QUEUE_DIVISOR;

@@ -291,7 +291,7 @@ pub fn encode_inquiry(inquiry: &Inquiry, out: &mut Vec<u8>) {
 
 /// Returns the state of an instance for a user who only watches.
 fn without_payloads(json: &[u8]) -> Vec<u8> {
-    use ringway_jobs::words::{from_json, to_json};
+    use ringway_requests::words::{from_json, to_json};
     let mut state: ringway_workflows::words::State =
         from_json(&String::from_utf8_lossy(json)).expect("the workflow has written it");
     (state.input, state.input_base64, state.result, state.result_base64) = Default::default();

@@ -1,7 +1,7 @@
 //! Draws the operations of job control. A test fails if a row of their table has no arm here.
 
-use ringway_jobs::definition::QueueOption;
-use ringway_jobs::survey::id_of;
+use ringway_requests::definition::QueueOption;
+use ringway_requests::survey::id_of;
 use serde_json::{Value, json};
 
 use super::Draw;

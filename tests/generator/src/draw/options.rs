@@ -1,7 +1,7 @@
 //! Draws values for the rows of the table of options, by their types.
 
-use ringway_jobs::definition::{Definition, Patch, QueueOption, Type, Value};
 use ringway_protocol::QueueOptions;
+use ringway_requests::definition::{Definition, Patch, QueueOption, Type, Value};
 
 use super::Draw;
 

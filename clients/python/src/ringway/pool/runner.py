@@ -182,7 +182,7 @@ class Runner:
         with self._starting:
             if self._loop is None and not self._is_closed:
                 loop = loops.new_loop()
-                threading.Thread(target=_run, args=[loop], name="ringway-jobs", daemon=True).start()
+                threading.Thread(target=_run, args=[loop], name="ringway-requests", daemon=True).start()
                 self._loop = loop
         if self._loop is None:
             raise RuntimeError("the pool has ended")

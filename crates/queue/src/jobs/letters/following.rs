@@ -1,9 +1,9 @@
 //! Keeps dead jobs known for as long as their letters exist, and follows the letters that return to
 //! other groups than the oldest one.
 
-use ringway_jobs::words::State;
 use ringway_protocol::request::Settle;
 use ringway_protocol::{QueueId, Record, Rejection};
+use ringway_requests::words::State;
 
 use super::{REPLACED, jobs_of};
 use crate::clock::Now;

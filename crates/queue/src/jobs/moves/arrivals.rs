@@ -1,7 +1,7 @@
 //! Lets the target of a move recognize the messages of a round that a crash has interrupted.
 
-use ringway_jobs::moves::{Arrival, Spans};
 use ringway_protocol::QueueId;
+use ringway_requests::moves::{Arrival, Spans};
 
 use crate::limits::ARRIVALS_MAX;
 use crate::store::Store;

@@ -4,10 +4,10 @@
 //! also search each queue that has got some in any other way, which that queue remembers. A redrive
 //! does not, since clients move letters in order to set them aside.
 
-use ringway_jobs::moves::{DeadJob, FormerName, Plan, Source, Task, Trail};
-use ringway_jobs::queues::Order;
 use ringway_protocol::options::WAIT_MS_MAX;
 use ringway_protocol::{QueueId, Rejection};
+use ringway_requests::moves::{DeadJob, FormerName, Plan, Source, Task, Trail};
+use ringway_requests::queues::Order;
 
 use crate::clock::Now;
 use crate::limits::TRAIL_NAMES_MAX;

@@ -3,11 +3,11 @@
 //! A request does not say whether it belongs to the same move as the last one. So each covers the
 //! messages that the queue has now, and only skips those that a like request has just left behind.
 
-use ringway_jobs::moves::{HeldKeys, Plan};
-use ringway_jobs::queues::Order;
 use ringway_protocol::reply::Moved;
 use ringway_protocol::request::Move;
 use ringway_protocol::{Code, Rejection};
+use ringway_requests::moves::{HeldKeys, Plan};
+use ringway_requests::queues::Order;
 
 use super::Round;
 use crate::clock::Now;

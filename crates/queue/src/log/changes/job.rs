@@ -1,8 +1,8 @@
 //! A job as its table and its changes have it.
 
-use ringway_jobs::words::State;
 use ringway_protocol::Rejection;
 use ringway_protocol::bytes::Reader;
+use ringway_requests::words::State;
 
 use super::{Field, UNFIT};
 

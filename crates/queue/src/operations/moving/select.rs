@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use ringway_jobs::moves::{DeadJob, Filter, FormerName, Portion, Spans};
-use ringway_jobs::survey::FAILURE_GROUP;
 use ringway_protocol::request::{HeaderFilter, Take};
 use ringway_protocol::{GroupId, QueueId, Record, Rejection, record};
+use ringway_requests::moves::{DeadJob, Filter, FormerName, Portion, Spans};
+use ringway_requests::survey::FAILURE_GROUP;
 
 use crate::clock::Now;
 use crate::limits::MOVES_LOOKED_AT_MAX;

@@ -3,9 +3,9 @@
 //! A pool that refuses jobs is quick, so it would get most of them again. Therefore such a job
 //! waits for another pool, as the message of a [session](super::sessions) waits for its home.
 
-use ringway_jobs::words::{Passed, Refuse};
 use ringway_protocol::request::{Range, Ranges, Settle};
 use ringway_protocol::{LeaseId, QueueId, Rejection, SubscriptionId};
+use ringway_requests::words::{Passed, Refuse};
 
 use crate::clock::Now;
 use crate::containers::slab::NIL;

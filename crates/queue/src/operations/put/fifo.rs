@@ -1,9 +1,9 @@
 //! What a queue named `NAME.fifo` promises to clients of SQS, however it was created: it forgets no
 //! deduplication id early, and a repeated send can be told the id of the first message.
 
-use ringway_jobs::definition::FIFO_SUFFIX;
-use ringway_jobs::queues::{SENT, UNNUMBERED};
 use ringway_protocol::{Code, Records, Rejection, Tags, record};
+use ringway_requests::definition::FIFO_SUFFIX;
+use ringway_requests::queues::{SENT, UNNUMBERED};
 
 use crate::clock::Now;
 use crate::state::placements::Scratch;

@@ -4,9 +4,9 @@
 //! `Segments::note_room` for the queue. The held puts are then tried again in the order of their
 //! arrival. Later puts do not overtake held ones.
 
-use ringway_jobs::attention::Cause;
 use ringway_protocol::request::Put;
 use ringway_protocol::{Code, FullPolicy, QueueId, Records, Rejection};
+use ringway_requests::attention::Cause;
 
 use crate::clock::{Now, deadline_ns};
 use crate::containers::slab::NIL;

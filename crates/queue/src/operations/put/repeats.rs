@@ -1,11 +1,11 @@
 //! Decides whether a put repeats an earlier one, by its deduplication ids or its producer's
 //! numbers. A put that has a known id and other [content](crate::log::content) is refused.
 
-use ringway_jobs::definition::FIFO_SUFFIX;
-use ringway_jobs::queues::SENT;
 use ringway_protocol::record::{self, CHECKSUM, HOLDS, KEEP_EARLIER};
 use ringway_protocol::request::Producer;
 use ringway_protocol::{Attribute, Code, Record, Records, Rejection, Tags};
+use ringway_requests::definition::FIFO_SUFFIX;
+use ringway_requests::queues::SENT;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::checksum::crc32c;

@@ -4,11 +4,11 @@
 //! A message can die in the middle of a take or a put to its queue. So the new job is only noted
 //! then, and is stored at the end of the same turn. Both changes are in one entry of the log.
 
-use ringway_jobs::words::{FailedJob, FailureCall, TaskHandlers, to_json};
 use ringway_protocol::limits::PAYLOAD_BYTES_MAX;
 use ringway_protocol::record::{HANDLER, ON_FAILURE, TASK, TENANT, check_label};
 use ringway_protocol::request::Put;
 use ringway_protocol::{Attribute, FullPolicy, LeaseId, QueueId, Records, Rejection, record};
+use ringway_requests::words::{FailedJob, FailureCall, TaskHandlers, to_json};
 use ringway_workflows::words::fields;
 
 use crate::clock::Now;

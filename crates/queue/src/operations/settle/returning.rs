@@ -1,7 +1,7 @@
 //! Brings messages back that were not acknowledged: at once, or after a delay.
 
-use ringway_jobs::definition::attempts_ceiling;
 use ringway_protocol::request::{BACK_OFF, DEAD_LETTER};
+use ringway_requests::definition::attempts_ceiling;
 
 use crate::clock::{Now, deadline_ns};
 use crate::log::changes::Change;

@@ -12,10 +12,10 @@ mod unfinished;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use ringway_jobs::words;
-use ringway_jobs::words::{Failure, LabelledJob, State, to_json};
 use ringway_memory::prefetch;
 use ringway_protocol::{QueueId, Record};
+use ringway_requests::words;
+use ringway_requests::words::{Failure, LabelledJob, State, to_json};
 use ringway_workflows::words::fields;
 
 use self::notes::{NoteTable, Place};

@@ -2,9 +2,9 @@
 //!
 //! Each of the four is stored after its length in one byte, and is empty if the message lacks it.
 
-use ringway_jobs::words::LabelledJob;
 use ringway_protocol::Record;
 use ringway_protocol::record::{OWNER, TASK};
+use ringway_requests::words::LabelledJob;
 
 /// The labels of a job.
 #[derive(Clone, Copy, Default, Debug)]

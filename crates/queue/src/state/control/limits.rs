@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use ringway_jobs::interval_ns;
-use ringway_jobs::words::Controls;
+use ringway_requests::interval_ns;
+use ringway_requests::words::Controls;
 
 use super::subqueues::Subqueues;
 use crate::containers::heap::heap;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use ringway_jobs::words::{FullRule, FullSchedule, Refusal, Run, Schedule, from_json, to_json};
+use ringway_requests::words::{FullRule, FullSchedule, Refusal, Run, Schedule, from_json, to_json};
 use ringway_workflows::{Size, tree_bytes};
 
 use crate::clock::Now;

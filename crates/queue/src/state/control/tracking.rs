@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringway_jobs::words::State;
 use ringway_protocol::record::{CHOSEN, ID};
 use ringway_protocol::{Attribute, Code, Record, Records, Rejection, record};
+use ringway_requests::words::State;
 
 use super::jobs::{Jobs, noted};
 use super::label::Label;

@@ -1,7 +1,7 @@
 //! Large states of each kind: their accounts are right, and their memory returns.
 
-use ringway_jobs::words::{Attributes, FullRule, Rule};
 use ringway_queue::Store;
+use ringway_requests::words::{Attributes, FullRule, Rule};
 
 use super::*;
 use crate::support::{weigh, written_bytes};

@@ -1,11 +1,11 @@
 //! A burst of keys, tenants or ids leaves neither memory nor work for a later take behind.
 
 use allocation_counter::measure;
-use ringway_jobs::moves::Portion;
-use ringway_jobs::words::State;
 use ringway_protocol::{Attribute, FullPolicy, QueueOptions};
 use ringway_queue::Taken;
 use ringway_queue::origin::Origin;
+use ringway_requests::moves::Portion;
+use ringway_requests::words::State;
 
 use super::{Shop, id, tenant};
 

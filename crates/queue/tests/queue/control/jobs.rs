@@ -1,8 +1,8 @@
 //! The ids of jobs, from their put until their outcome is forgotten.
 
-use ringway_jobs::words::State::*;
 use ringway_protocol::request::{DEAD_LETTER, Failed, GroupFlags, Move, Outcome, Start};
 use ringway_protocol::{Attribute, Code, GroupId, QueueOptions};
+use ringway_requests::words::State::*;
 
 use super::{Shop, id};
 use crate::support::moving::move_within;

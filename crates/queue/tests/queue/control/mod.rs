@@ -16,12 +16,12 @@ mod weights;
 
 use std::rc::Rc;
 
-use ringway_jobs::words::{Job, State, from_json};
 use ringway_protocol::record::{self, ID, TENANT};
 use ringway_protocol::request::{Finish, Outcome, Put, Range};
 use ringway_protocol::{Attribute, Code, LeaseId, QueueId, QueueOptions, Records};
 use ringway_queue::cache::Cache;
 use ringway_queue::{StoreConfig, Stored};
+use ringway_requests::words::{Job, State, from_json};
 
 use crate::leases::stage::Stage;
 use crate::support::sliced;

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use ringway_jobs::words::{
-    Begin, Begun, FailedJob, FailureCall, Passed, Refuse, TaskHandlers, from_json,
-};
 use ringway_protocol::options::PoolKind;
 use ringway_protocol::record::{ON_FAILURE, SESSION, TASK};
 use ringway_protocol::request::{DEAD_LETTER, Subscribe};
 use ringway_protocol::{Attribute, Code, GroupId, LeaseId, PriorityOrder, QueueOptions};
 use ringway_queue::origin::Origin;
 use ringway_queue::{Stored, Taken};
+use ringway_requests::words::{
+    Begin, Begun, FailedJob, FailureCall, Passed, Refuse, TaskHandlers, from_json,
+};
 
 use super::{Shop, id, tenant};
 use crate::support::records_in;

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
-use ringway_jobs::words::State;
 use ringway_protocol::request::{
     Browse, DEAD_LETTER, Failed, GroupFlags, MessageState, Move, Outcome, Start,
 };
 use ringway_protocol::{
     Attribute, FullPolicy, GroupId, LeaseId, PriorityOrder, QueueOptions, record,
 };
+use ringway_requests::words::State;
 
 use super::{Shop, id, tenant};
 use crate::support::moving::move_within;

@@ -1,7 +1,7 @@
 //! When schedules run, and when they do not.
 
-use ringway_jobs::words::{Attributes, FullRule, FullSchedule, List, Rule, from_json, to_json};
 use ringway_protocol::{Attribute, Code, QueueOptions};
+use ringway_requests::words::{Attributes, FullRule, FullSchedule, List, Rule, from_json, to_json};
 
 use super::Shop;
 

@@ -1,8 +1,8 @@
 //! Steps on one message of a delivery, as the receipts of SQS name it.
 
-use ringway_jobs::queues::{Delivered, Found, Step};
 use ringway_protocol::request::{GroupFlags, Start};
 use ringway_protocol::{LeaseId, QueueId, QueueOptions};
+use ringway_requests::queues::{Delivered, Found, Step};
 
 use super::stage::Stage;
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use ringway_jobs::moves::Portion;
 use ringway_protocol::Rejection;
 use ringway_protocol::reply::Moved;
 use ringway_protocol::request::Move;
 use ringway_queue::Now;
 use ringway_queue::{Return, Store, Taken, hash_of_key, named_queue};
+use ringway_requests::moves::Portion;
 
 use super::{records_in, settle};
 

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringway_jobs::moves::{Arrival, Spans};
 use ringway_protocol::limits::{CHUNK_BYTES_MAX, MOVE_MESSAGES_MAX};
 use ringway_protocol::request::{Download, Range, Upload, encode_remove, encode_settle};
 use ringway_protocol::{
     Attribute, BlobId, HEADER_BYTES, Kind, LeaseId, Permission, QueueId, Record, Reply, Request,
     record,
 };
+use ringway_requests::moves::{Arrival, Spans};
 
 use crate::origin::UserId;
 use crate::path::operations::among::{EACH, EACH_ONCE, FIND, LATER, MOVED, each, once};

@@ -1,10 +1,10 @@
 //! Carries out one round of a move: finds its sources, and leases the next portion.
 
-use ringway_jobs::moves::{Filter, Plan, Portion, Source, Spans};
-use ringway_jobs::words::{from_json, to_json};
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::limits::MOVE_MESSAGES_MAX;
 use ringway_protocol::{Code, LeaseId, Permission, QueueId};
+use ringway_requests::moves::{Filter, Plan, Portion, Source, Spans};
+use ringway_requests::words::{from_json, to_json};
 
 use super::carrier::{Carrier, Leased, Repeatable, Target, find, open, remove};
 use crate::origin::UserId;

@@ -14,10 +14,10 @@
 //! Declaring a part that exists returns this part, since several clients can declare a queue at the
 //! same time.
 
-use ringway_jobs::definition::{Definition, Features};
 use ringway_protocol::{
     Code, Kind, QueueId, QueueName, QueueOptions, Rejection, Reply, SpreadOrder, reply,
 };
+use ringway_requests::definition::{Definition, Features};
 
 use super::Spread;
 use crate::origin::Origin;

@@ -7,7 +7,7 @@
 //! sequence of that message takes the place of the time. No two letters of an id and a group get
 //! the same time.
 
-use ringway_jobs::words::{Failure, State};
+use ringway_requests::words::{Failure, State};
 
 use super::notes::{EARLIER, Inherited, Place};
 use super::{Jobs, Label, noted};

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
-use ringway_jobs::words::Failure;
 use ringway_protocol::bytes::Reader;
 use ringway_protocol::{QueueId, Rejection};
+use ringway_requests::words::Failure;
 use ringway_workflows::{RUN_BYTES, Size, tree_bytes};
 
 use super::noted;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ringway_jobs::words::State;
+use ringway_requests::words::State;
 use ringway_workflows::{Size, tree_bytes};
 
 use super::notes::{NOTE_BYTES, Place};
