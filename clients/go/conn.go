@@ -117,6 +117,10 @@ func dial(ctx context.Context, config *config, address string, to target) (*conn
 	if err != nil {
 		return nil, err
 	}
+	token, err := config.currentToken()
+	if err != nil {
+		return nil, err
+	}
 	socket, err := config.dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
@@ -128,7 +132,7 @@ func dial(ctx context.Context, config *config, address string, to target) (*conn
 	}
 	c.input = bufio.NewReaderSize(c, inputBytes)
 	stop := context.AfterFunc(ctx, func() { socket.Close() })
-	err = c.greet(config.token, to)
+	err = c.greet(token, to)
 	if !stop() {
 		err = errors.New("it has not answered in time")
 	}

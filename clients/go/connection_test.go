@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -342,6 +343,27 @@ func TestUsersWithFewPermissions(t *testing.T) {
 		contains(t, err.Error(), fmt.Sprintf("permission to take: the queue %q", q.Name()))
 	}
 	check(t, drain())
+}
+
+func TestARotatedTokenIsReadFromItsFile(t *testing.T) {
+	ctx := begin(t)
+	folder, server := t.TempDir(), newServer(t)
+	users, file := filepath.Join(folder, "users.toml"), filepath.Join(folder, "token")
+	run := func(words ...string) []byte {
+		return []byte(command(t, folder, append(words, "--users", users)...))
+	}
+	token := run("token", "create", "shop", "--administer", "*")
+	check(t, os.WriteFile(file, token, 0o600))
+	check(t, server.Start("--users", users))
+	client := connect(t, server.Address, ringway.WithTokenFile(file))
+	check(t, client.Ping(ctx))
+
+	check(t, os.WriteFile(file, append(run("token", "rotate", "shop"), "\r\n"...), 0o600))
+	run("token", "revoke", "shop", "--earlier")
+	server.Stop(syscall.SIGKILL)
+	check(t, server.Start("--users", users))
+	until(ctx, t, "the client is back", func() bool { return client.Ping(ctx) == nil })
+	is(t, refusalOf(ctx, server.Address, ringway.WithTokenFile(file+"-none")), fs.ErrNotExist)
 }
 
 func TestTLS(t *testing.T) {

@@ -21,6 +21,10 @@ type Option func(*config)
 // A line break at its end, as in a file, is ignored.
 func WithToken(token string) Option { return func(c *config) { c.token = token } }
 
+// WithTokenFile reads the token from a file, and replaces [WithToken]. The file is read for each
+// new connection, so the token can be rotated while the program runs.
+func WithTokenFile(file string) Option { return func(c *config) { c.tokenFile = file } }
+
 // WithTLS encrypts all connections. [WithCA] and [WithClientCertificate] add to this configuration.
 func WithTLS(settings *tls.Config) Option {
 	return func(c *config) { c.encrypted, c.tls = true, settings.Clone() }
@@ -62,7 +66,8 @@ func WithDialer(dial func(ctx context.Context, network, address string) (net.Con
 type config struct {
 	// seeds are the addresses that the user has named, each with a port.
 	seeds []string
-	token string
+
+	token, tokenFile string
 
 	encrypted                        bool
 	tls                              *tls.Config
@@ -88,15 +93,31 @@ func newConfig(address string, options []Option) (*config, error) {
 	if c.dial == nil {
 		c.dial = new(net.Dialer).DialContext
 	}
-	c.token = strings.TrimRight(c.token, "\r\n")
-	if len(c.token) > tokenBytesMax {
-		return nil, refusal(ErrInvalidOption, "a token has at most %d bytes", tokenBytesMax)
+	if _, err := c.currentToken(); err != nil {
+		return nil, err
 	}
 	if min(c.connectTimeout, c.reconnectTimeout) < time.Millisecond {
 		return nil, refusal(ErrInvalidOption, "a timeout is at least 1 ms, as in 5*time.Second")
 	}
 	_, err := c.tlsFor(c.seeds[0])
 	return c, err
+}
+
+// currentToken returns the token for a new connection.
+func (c *config) currentToken() (string, error) {
+	token := c.token
+	if c.tokenFile != "" {
+		content, err := os.ReadFile(c.tokenFile)
+		if err != nil {
+			return "", fmt.Errorf("ringway: reading the token: %w", err)
+		}
+		token = strings.TrimPrefix(string(content), "\ufeff")
+	}
+	token = strings.TrimRight(token, "\r\n")
+	if len(token) > tokenBytesMax {
+		return "", refusal(ErrInvalidOption, "a token has at most %d bytes", tokenBytesMax)
+	}
+	return token, nil
 }
 
 // parseAddress reads [ringway[s]://][TOKEN@]HOST[:PORT][,HOST[:PORT]...]. Its errors do not quote

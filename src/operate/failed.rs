@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use ringway_command::remark;
 use ringway_command::text::several;
+use ringway_operator::attention;
 use ringway_operator::failures::{self, Mended, Selection};
 use ringway_shell::moment::Moment;
 use ringway_shell::{Session, SessionArguments, in_session};
@@ -111,8 +112,9 @@ fn list(session: &Session, queue: &str, group: Option<&str>, most: usize) -> Out
             .map(|it| vec![it.id, it.count.to_string(), text(it.task), it.kind, it.last_error]);
         print_rows(&["group", "letters", "task", "kind", "last error"], 5, rows)?;
         first.iter().for_each(|id| {
-            let flags = &session.server_flags;
-            remark!("to run the first group again: ringway failed retry {queue} {id}{flags}")
+            let mut command = attention::arguments("ringway failed retry", &[queue, id], &[]);
+            attention::add_flags(&mut command, &session.server_flags);
+            remark!("to run the first group again: {command}")
         });
     }
     if more > 0 {

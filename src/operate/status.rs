@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use ringway_client::{Client, Code, Error, Options};
 use ringway_command::remedy::failure;
-use ringway_operator::attention::Entry;
+use ringway_operator::attention::{Entry, add_flags};
 use ringway_operator::overview::{self, Status};
 use ringway_operator::survey::{ENTRIES_MAX, Survey};
 use ringway_shell::moment::Moment;
@@ -47,9 +47,7 @@ pub fn run(arguments: &StatusArguments) -> Outcome {
     let mut status = documented(read(arguments), arguments.json)?;
     let flags = arguments.server.flags();
     for command in status.entries.iter_mut().filter_map(|entry| entry.command.as_mut()) {
-        // Users' texts are quoted, and an id that begins with a dash follows `--`.
-        let unquoted = command.split('\'').next().unwrap_or_default();
-        command.insert_str(unquoted.find(" -- ").unwrap_or(command.len()), &flags);
+        add_flags(command, &flags);
     }
     if arguments.json {
         print_document(&json!(status))?;

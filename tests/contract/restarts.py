@@ -38,6 +38,7 @@ NOTICE_SECONDS = 4
 OUTAGE_SECONDS = 8
 """Longer than the leases of a pool outlast a failover."""
 PAUSE_MS_MAX = 2000
+CERTIFICATES = "/run/certificates"
 
 
 def shell(lines: str) -> None:
@@ -62,13 +63,22 @@ def build_network() -> None:
             ip -n host{host} address add {ip(host)}/24 dev eth""")
 
 
+def make_certificates() -> None:
+    """All clients find the authority through the environment."""
+    names = [f"--name={ip(host)}" for host in range(3)]
+    subprocess.run([PROGRAM, "cert", "dev", CERTIFICATES, *names], check=True, capture_output=True)
+    os.environ["RINGWAY_CA"] = os.environ["SSL_CERT_FILE"] = f"{CERTIFICATES}/ca.pem"
+
+
 class Site:
     """A server or a cluster, and an application. Only the balancer leads to the hosts."""
 
     def __init__(self, kind: str, stack: ExitStack) -> None:
         self.stack, self.count = stack, 1 if kind == "server" else 3
+        self.authority = os.environ.get("RINGWAY_CA")
         self.hosts = [self.serve(host) for host in range(self.count)]
         self.balancer = Balancer("127.0.0.1", self.addresses())
+        self.address = f"ringway{'s' if self.authority else ''}://{self.balancer.address}"
         self.programs: dict[str, subprocess.Popen[bytes]] = {}
         self.failures: list[str] = []
         self.await_whole()
@@ -88,13 +98,15 @@ class Site:
         command = ["nsenter", f"--net=/run/netns/host{host}", PROGRAM, "serve", "--insecure"]
         command += [f"--listen={ip(host)}", "--advertise=198.51.100.1", f"--data=data{host}"]
         command += ["--shards=2", "--spin=0s", "--pin-shards=false"]
+        if self.authority:
+            command += [f"--cert={CERTIFICATES}/server.pem", f"--key={CERTIFICATES}/server-key.pem"]
         if self.count > 1:
             members = ",".join(map(ip, range(self.count)))
             command += [f"--cluster-listen={ip(host)}", f"--cluster-hosts={members}"]
         return self.spawn(command, f"host{host}")
 
     def run(self, *words: str) -> subprocess.CompletedProcess[str]:
-        command = [PROGRAM, *words, f"--address={self.balancer.address}"]
+        command = [PROGRAM, *words, f"--address={self.address}"]
         return subprocess.run(command, capture_output=True, text=True, check=False)
 
     def await_whole(self) -> None:
@@ -103,12 +115,12 @@ class Site:
             until(lambda it=words: self.run(*it).returncode == 0, PATIENCE_SECONDS, pause=0.1)
 
     def launch(self, name: str, peer: str, step: dict[str, object]) -> None:
-        text, address = json.dumps(step), self.balancer.address
+        text, address = json.dumps(step), self.address
         command = [*PEERS[peer], text]
         self.programs[name] = self.spawn(command, name, RINGWAY_ADDRESS=address, STEP=text)
 
     def start_application(self, dedup: str | None) -> None:
-        with ringway.connect(self.balancer.address) as client:
+        with ringway.connect(self.address) as client:
             client.declare("flood", dedup=dedup)
             for peer in PEERS:
                 jobs = client.declare(peer)
@@ -189,7 +201,7 @@ class Site:
         for name, program in self.programs.items():
             if program.wait(PATIENCE_SECONDS) if name in PEERS else program.poll() is not None:
                 self.failures.append(f"{name} has failed: {lines(f'{name}.log')[-3:]}")
-        with ringway.connect(self.balancer.address) as client:
+        with ringway.connect(self.address) as client:
             stored, confirmed = client.open("flood").stat()["ready"], len(lines("puts"))
         if stored != confirmed:
             self.failures.append(f"{confirmed} confirmed puts have stored {stored} messages")
@@ -230,9 +242,12 @@ def main() -> None:
     parser.add_argument("--outages", type=int, default=30)
     parser.add_argument("--kinds", nargs="+", default=["server", "plain", "split"])
     parser.add_argument("--seed", type=int, default=int(time.time()))
+    parser.add_argument("--tls", action="store_true")
     options = parser.parse_args()
     print(f"seed {options.seed}")
     build_network()
+    if options.tls:
+        make_certificates()
     plays = [(kind, Site.restart_or_hand_over, options.restarts) for kind in options.kinds]
     plays += [(it, Site.freeze_or_cut, options.outages) for it in options.kinds if it != "server"]
     outcomes = [play(kind, event, count, options.seed) for kind, event, count in plays if count]

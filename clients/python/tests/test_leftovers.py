@@ -92,3 +92,33 @@ def test_a_client_closes_while_its_server_does_not_read(
     """
     server, address, variables = served
     run_plain(address, str(puts), dedent(PRELUDE + program), SERVER=str(server.pid), **variables)
+
+
+def test_a_failed_write_does_not_hide_the_goodbye(
+    served: tuple[Server, str, dict[str, str]],
+) -> None:
+    """The server closes the connection while the event loop is busy with writing."""
+    program = """
+    import asyncio, os, select, ssl, sys
+    from ringway import dial
+    from ringway.connection import Connection
+
+    async def main():
+        loop, received = asyncio.get_running_loop(), []
+        host, port = os.environ["PLACE"].split(":")
+        connection = Connection(loop, received.append, lambda: None)
+        connection.socket = await dial.reach(loop, await dial.resolve(loop, host, int(port)))
+        tls = ssl.create_default_context(cafile=os.environ["CA"]) if "CA" in os.environ else None
+        await connection.open(tls, tls and host)
+        reset = select.poll()
+        reset.register(connection.socket, select.POLLHUP)
+        while not reset.poll(50):
+            connection.transport.write(bytes(64))
+        connection.transport.write(bytes(64))
+        await connection.ended
+        assert received
+
+    asyncio.run(main())
+    """
+    server, address, variables = served
+    run_plain(address, "", dedent(program), PLACE=server.address, **variables)

@@ -154,10 +154,34 @@ impl Entry {
         Self { command: Some(format!("ringway {arguments}")), ..self }
     }
 
+    /// Like [`Entry::run`], for a command with names that users have chosen.
+    pub fn run_on(self, verb: &str, operands: &[&str], options: &[(&str, &str)]) -> Self {
+        self.run(&arguments(verb, operands, options))
+    }
+
     /// Sets its start.
     pub fn since(self, since_ms: u64) -> Self {
         Self { since_ms, ..self }
     }
+}
+
+/// Returns the arguments of a command as a shell needs them. A name may begin with a dash.
+pub fn arguments(verb: &str, operands: &[&str], options: &[(&str, &str)]) -> String {
+    let option = |(name, value): &(&str, &str)| {
+        format!(" --{name}{}{}", if value.starts_with('-') { "=" } else { " " }, quoted(value))
+    };
+    let options = String::from_iter(options.iter().map(option));
+    let words = String::from_iter(operands.iter().map(|it| format!(" {}", quoted(it))));
+    match operands.iter().any(|it| it.starts_with('-')) {
+        true => format!("{verb}{options} --{words}"),
+        false => format!("{verb}{words}{options}"),
+    }
+}
+
+/// Adds flags, each of which follows a space, to a command that [`arguments`] has written.
+pub fn add_flags(command: &mut String, flags: &str) {
+    let unquoted = command.split('\'').next().unwrap_or_default();
+    command.insert_str(unquoted.find(" -- ").unwrap_or(command.len()), flags);
 }
 
 /// Returns a text of a user as one word of a shell.

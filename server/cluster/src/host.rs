@@ -228,6 +228,7 @@ impl Host {
         // The node ends only after this, or with the process.
         let _ = self.handle.events.blocking_send(Event::Stop);
         let _ = self.node.join();
+        self.tunnels.finish();
     }
 }
 

@@ -144,7 +144,7 @@ pub const DESCRIPTORS_PER_THREAD: usize = 4;
 /// How long metrics and health checks wait for a leader: longer than a usual election, and well
 /// below the 10 s after which Prometheus gives up.
 pub const PROBES_WAIT: Duration = Duration::from_secs(2);
-/// How long a follower that stops waits for the last replies to its clients, and for their ends.
+/// How long a host that stops waits for the last replies to its clients, and for their ends.
 pub const PARTING_WAIT: Duration = Duration::from_secs(3);
 /// How long a connection lasts that the stand-in serves in place of a leader.
 pub const STAND_IN_LASTS: Duration = Duration::from_secs(5);

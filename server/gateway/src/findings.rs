@@ -115,14 +115,19 @@ pub fn of_cluster(status: &ClusterStatus, entries: &mut Vec<Entry>) {
     if (1..wanted).contains(&hosts) && status.problem.is_empty() {
         let text =
             format!("The cluster has {hosts} of {wanted} hosts: {}.", safety(status.spare_hosts));
-        let remedy = "Start a host with an empty directory, and add it with `ringway cluster join`";
-        entries.push(Entry::new(Cause::CopiesMissing, "cluster", &text, remedy));
+        let remedy = format!("Start {}", new_host(&format!("join {}", status.leader)));
+        entries.push(Entry::new(Cause::CopiesMissing, "cluster", &text, &remedy));
     } else if hosts > 0 && status.spare_hosts <= 0 && !entries.iter().any(is_explained) {
         let text =
             format!("A host stops, or still lacks its data: {}.", safety(status.spare_hosts));
         let remedy = "Stop no host until this entry is gone. This shows the progress";
         entries.push(Entry::new(Cause::CopiesMissing, "cluster", &text, remedy).run("cluster ls"));
     }
+}
+
+/// Returns the end of a remedy whose command goes to a host that does not exist yet.
+fn new_host(arguments: &str) -> String {
+    format!("a new host with an empty directory, and run `ringway cluster {arguments}` there")
 }
 
 /// Says how many more hosts may fail.
@@ -161,13 +166,8 @@ fn of_member(status: &ClusterStatus, member: &ClusterMember, entries: &mut Vec<E
         return entries.push(if !status.problem.is_empty() || status.spare_hosts < 0 {
             entry(Cause::HostDown, text, &format!("{first}. If it is lost, see docs/cluster.md"))
         } else if left < hosts_wanted(status) {
-            let via = &status.leader;
-            let replace = format!("`ringway cluster replace {address} --via {via}`");
-            entry(
-                Cause::HostDown,
-                text,
-                &format!("{first}. If it is lost, run {replace} with the --address of a new host"),
-            )
+            let replace = new_host(&format!("replace {address} --via {}", status.leader));
+            entry(Cause::HostDown, text, &format!("{first}. If it is lost, start {replace}"))
         } else {
             let copies = if status.replicas > 0 { status.replicas as usize } else { left };
             let remedy = format!(

@@ -90,7 +90,7 @@ impl LinuxWorld {
 
     /// Makes the kernel refuse new connections.
     pub(crate) fn stop_listening(&self) {
-        self.listeners.iter().for_each(Listener::shut_down);
+        self.listeners.iter().for_each(|listener| drop(listener.shut_down()));
     }
 
     /// Shifts the monotonic clock of this world. Call it before the first turn.

@@ -6,7 +6,7 @@
 
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, RawFd};
 use std::thread;
 use std::time::Duration;
@@ -64,10 +64,14 @@ impl Listener {
         Ok(Self { socket: self.try_clone()?, address: self.address })
     }
 
-    /// Makes the kernel refuse new connections, also at all other handles of the socket.
-    pub fn shut_down(&self) {
+    /// Makes the kernel refuse new connections, also at all other handles of the socket. Returns
+    /// the connections that have waited in the backlog.
+    pub fn shut_down(&self) -> Vec<TcpStream> {
+        let accept = || self.socket.set_nonblocking(true).and_then(|()| self.socket.accept()).ok();
+        let waiting = std::iter::from_fn(accept).map(|(socket, _)| socket.into()).collect();
         // This fails only if it does not listen any more.
         let _ = self.socket.shutdown(std::net::Shutdown::Both);
+        waiting
     }
 
     /// Returns the address, with the actual port.
@@ -111,8 +115,9 @@ fn set_connection_options(socket: &Socket, heartbeat: Duration) -> io::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustix::event::{PollFd, PollFlags, poll};
     use socket2::SockRef;
-    use std::net::{TcpListener, TcpStream};
+    use std::net::TcpListener;
 
     const HEARTBEAT: Duration = Duration::from_secs(9);
 
@@ -144,6 +149,19 @@ mod tests {
         let listener = Listener::bind(address, HEARTBEAT);
         assert_eq!(listener.expect("it is free soon").address(), address);
         later.join().expect("it does not panic");
+    }
+
+    #[test]
+    fn a_listener_that_is_shut_down_keeps_its_backlog_and_refuses_the_rest() {
+        let any = "127.0.0.1:0".parse().expect("an address");
+        let listener = Listener::bind(any, HEARTBEAT).expect("loopback is there");
+        let other_handle = listener.duplicate().expect("a descriptor");
+        let _peer = TcpStream::connect(listener.address()).expect("it listens");
+        let mut ready = [PollFd::new(&listener.socket, PollFlags::IN)];
+        poll(&mut ready, None).expect("the peer arrives");
+        assert_eq!(listener.shut_down().len(), 1);
+        let refused = TcpStream::connect(other_handle.address()).expect_err("it has stopped");
+        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 
     #[test]

@@ -102,7 +102,7 @@ pub async fn drive(
             break end(shard);
         }
         // The kernel would reset the connections that wait, and a client of HTTP could not tell
-        // whether its request had an effect. In a cluster, the host keeps the listeners.
+        // whether its request had an effect. In a cluster, the host decides that.
         if shard.life() == Life::Stopping && shard.proposer.is_none() {
             shard.world().stop_listening();
         }

@@ -95,8 +95,10 @@ impl<W: World> Shard<W> {
                 self.accept_socket(number, socket);
             } else if completion.result != -libc::ECANCELED {
                 self.performer.stats().accept_errors.add(1);
-                let exhausted = [libc::EMFILE, libc::ENFILE, libc::ENOBUFS, libc::ENOMEM];
-                if exhausted.contains(&-completion.result) {
+                // EINVAL means that the host of a cluster has stopped to listen.
+                let lasting =
+                    [libc::EMFILE, libc::ENFILE, libc::ENOBUFS, libc::ENOMEM, libc::EINVAL];
+                if lasting.contains(&-completion.result) {
                     // Another accept would fail at once. Meanwhile, connections wait in the
                     // backlog.
                     listener.retry_at = Some(now_ns + ACCEPT_BACKOFF_NS);

@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use serde_json::Value;
 
 use super::{Cluster, PATIENCE, until};
-use crate::command::run;
+use crate::command::{Finished, ringway, run};
 use crate::waiting::{found, succeeds};
 
 impl Cluster {
@@ -21,6 +21,15 @@ impl Cluster {
 
     fn may_stop(&self, host: usize) -> bool {
         self.ask(0, &format!("may-stop {}", self.ip(host))).code == Some(0)
+    }
+
+    /// Starts an empty host, and types the command of a remedy there.
+    fn follow_on_new_host(&mut self, host: usize, entry: &Value) {
+        let line = entry["remedy"].as_str().and_then(|it| it.split('`').nth(1)).expect("a command");
+        self.start(host);
+        let mut command = ringway();
+        command.args(line.split(' ').skip(1)).env("RINGWAY_ADDRESS", self.ip(host));
+        Finished::new(command.output().expect("it runs")).well();
     }
 
     /// Waits for an entry of `ringway status` with this cause, whose text has these words.
@@ -37,7 +46,7 @@ impl Cluster {
     }
 }
 
-fn run_line(line: &str) -> crate::command::Finished {
+fn run_line(line: &str) -> Finished {
     run(&Vec::from_iter(line.split_whitespace().skip_while(|it| *it == "ringway")))
 }
 
@@ -62,16 +71,16 @@ fn the_figure_counts_the_hosts_with_data_and_each_remedy_works_as_printed() {
     cluster.kill(2);
     let down = cluster.entry("host_down", "no more hosts may fail", &[]);
     assert_eq!(down["command"], Value::Null);
-    let replace = down["remedy"].as_str().and_then(|it| it.split('`').nth(1)).expect("a command");
-    cluster.start(4);
-    run_line(&format!("{replace} --address {}", cluster.ip(4))).well();
+    cluster.follow_on_new_host(4, &down);
     cluster.await_spare(1);
 
     cluster.ask(0, &format!("leave {}", cluster.ip(4))).well();
-    cluster.entry("copies_missing", "2 of 3 hosts: no more hosts may fail", &[]);
+    let few = cluster.entry("copies_missing", "2 of 3 hosts: no more hosts may fail", &[]);
+    cluster.follow_on_new_host(5, &few);
+    cluster.await_spare(1);
 
     // Without a majority, the cluster would refuse each change.
-    cluster.kill(1);
+    [1, 5].into_iter().for_each(|host| cluster.kill(host));
     let lost = cluster.entry("not_serving", "no majority", &[]);
     assert!(run_line(lost["command"].as_str().expect("a command")).stdout.contains("down"));
     assert_eq!(cluster.entry("host_down", "too few hosts", &[])["command"], Value::Null);
@@ -123,6 +132,29 @@ fn a_host_does_not_count_from_its_signal_on() {
     cluster.entry("draining", &cluster.ip(2), &[]);
     cluster.await_spare(0);
     assert!(!cluster.may_stop(1) && cluster.may_stop(2));
+}
+
+#[test]
+fn a_host_that_stops_answers_the_connections_that_have_waited() {
+    let mut cluster = Cluster::of(3, &[]);
+    cluster.await_spare(1);
+    let host = (cluster.leader() + 1) % 3;
+    let server = cluster.servers[host].take().expect("it runs");
+    server.suspend();
+    let waiting = [(); 50].map(|()| {
+        let mut socket = TcpStream::connect((cluster.ip(host), 7311)).expect("it listens");
+        socket.set_read_timeout(Some(PATIENCE)).expect("an option of every socket");
+        socket.write_all(b"GET /v1/queues HTTP/1.0\r\n\r\n").expect("the kernel has room");
+        socket
+    });
+    server.signal("TERM");
+    server.signal("CONT");
+    for mut socket in waiting {
+        let mut status = [0; 12];
+        socket.read_exact(&mut status).expect("a response");
+        assert!(status.ends_with(b" 200") || status.ends_with(b" 503"), "{status:?}");
+    }
+    assert_eq!(server.ended().0.code(), Some(0));
 }
 
 #[test]

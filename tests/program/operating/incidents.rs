@@ -133,6 +133,18 @@ fn a_forgotten_pause() {
 }
 
 #[test]
+fn a_queue_whose_name_looks_like_a_flag() {
+    let server = served("");
+    shell(&server, "ringway queue create -- --odd").well();
+    for pause in ["pause -- --odd takes", "group alter --paused yes -- --odd default"] {
+        shell(&server, &format!("ringway queue {pause}; ringway queue put -- --odd a")).well();
+        run_remedy(&server, &reported(&server, "paused", " paused."));
+        assert_eq!(shell(&server, "ringway queue take --ack -- --odd").well(), "a\n");
+        first_entry(&server, None);
+    }
+}
+
+#[test]
 fn a_forgotten_group() {
     let server = served("");
     for words in ["group create jobs audit", "put jobs a b --key k"] {

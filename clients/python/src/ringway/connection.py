@@ -29,7 +29,6 @@ class Connection:
         self.ended: Future[RingwayError] = loop.create_future()
         self._has_stopped = False
         self._is_closed = False
-        self._is_encrypted = False
         self._is_lost = False
         self._loop_has_socket = False
         self._loop = loop
@@ -40,7 +39,7 @@ class Connection:
         """Gets a transport for its socket. With TLS, the server's certificate needs this name."""
         if self._is_closed or not self.socket:
             raise ConnectionLost("the connection was closed")
-        self._loop_has_socket, self._is_encrypted = True, tls is not None
+        self._loop_has_socket = True
         await self._loop.create_connection(
             lambda: self, sock=self.socket, ssl=tls, server_hostname=name
         )
@@ -97,11 +96,6 @@ class Connection:
     def connection_lost(self, exc: Exception | None) -> None:
         """Called by the transport at its end."""
         self.cause, self._is_lost = exc, True
-        if isinstance(exc, ConnectionError) and self.socket and not self._is_encrypted:
-            # A write has failed, but the last replies and the goodbye may have arrived before.
-            with contextlib.suppress(OSError):
-                while not self.ended.done() and (data := self.socket.recv(1 << 16)):
-                    self._received(data)
         self.end(ConnectionLost(f"the connection ended{f' ({exc})' if exc else ''}"))
 
     def end(self, error: RingwayError) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import _socket
 import socket
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Protocol, TypeVar
 
 from ringway.waits import Future, Loop, first_of
@@ -28,6 +28,24 @@ class Closable(Protocol):
 
 
 C = TypeVar("C", bound=Closable)
+
+
+class _Socket(socket.socket):
+    """A socket whose end is only reported by a read. Transports close after a failed write, and
+    would lose the last replies and the server's goodbye, which have arrived before."""
+
+    def send(self, data: Any, flags: int = 0, /) -> int:
+        try:
+            return super().send(data, flags)
+        except ConnectionError:
+            return len(data)
+
+    def sendmsg(self, buffers: Iterable[Any], /, *more: Any) -> int:
+        pieces = list(buffers)
+        try:
+            return super().sendmsg(pieces, *more)
+        except ConnectionError:
+            return sum(map(len, pieces))
 
 
 async def resolve(loop: Loop, host: str, port: int) -> list[Target]:
@@ -102,7 +120,7 @@ def discard(attempt: Future[C]) -> None:
 async def _connect(
     loop: Loop, family: socket.AddressFamily, where: tuple[Any, ...]
 ) -> socket.socket:
-    connection = socket.socket(family, socket.SOCK_STREAM)
+    connection = _Socket(family, socket.SOCK_STREAM)
     try:
         connection.setblocking(False)
         await loop.sock_connect(connection, where)

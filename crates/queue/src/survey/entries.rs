@@ -3,7 +3,7 @@
 use ringway_protocol::name::DEAD_LETTER_SUFFIX;
 use ringway_protocol::options::LEASE_MS_MAX;
 use ringway_protocol::{QueueId, record};
-use ringway_requests::attention::{Cause, Entry, quoted};
+use ringway_requests::attention::{Cause, Entry};
 use ringway_values::several;
 use ringway_workflows::SUFFIX;
 use ringway_workflows::words::List;
@@ -111,15 +111,18 @@ impl Case<'_> {
         };
         Some(if group.leased > 0 || group.waits.subscriptions > 0 {
             let remedy = "Restart its consumers, or close their connections. This lists them";
-            entry("and its consumers finish none", remedy)
-                .run(&format!("connection ls --queue {name}"))
+            entry("and its consumers finish none", remedy).run_on(
+                "connection ls",
+                &[],
+                &[("queue", name)],
+            )
         } else if group.waiting.had_subscribers {
             let remedy = "Start them again. Their log says why they have ended";
             entry("and its pools or subscribers are gone", remedy)
         } else if is_one_of_many {
             let remedy = "Start a consumer. If nothing needs the group and its messages, delete it";
-            let command = format!("queue group delete {name} {}", quoted(group.name()));
-            entry("and no consumer takes them", remedy).run(&command)
+            let entry = entry("and no consumer takes them", remedy);
+            entry.run_on("queue group delete", &[name, group.name()], &[])
         } else {
             entry("and no consumer takes them", "Start a consumer or a pool")
         })
@@ -130,7 +133,7 @@ impl Case<'_> {
         if self.queue.pause.takes {
             let text =
                 format!("{name} is full and refuses messages, because its takes are paused.");
-            return self.entry(&text, "Resume it").run(&format!("queue resume {name}"));
+            return self.entry(&text, "Resume it").run_on("queue resume", &[name], &[]);
         }
         let share = |used: u64, most: u64| used as f64 / most as f64;
         let (flag, limit) = match share(logs.live() + 1, options.messages_max)
@@ -143,8 +146,8 @@ impl Case<'_> {
         let text = format!(
             "{name} has refused messages that did not fit. It has {held}, and --{flag} is {limit}."
         );
-        let command = format!("queue alter {name} --{flag} {}", limit.saturating_mul(2));
-        self.entry(&text, "Add consumers, or give it more room").run(&command)
+        let entry = self.entry(&text, "Add consumers, or give it more room");
+        entry.run_on("queue alter", &[name], &[(flag, &limit.saturating_mul(2).to_string())])
     }
 
     fn slow(&self) -> Entry {
@@ -154,15 +157,21 @@ impl Case<'_> {
             names slow consumers that are connected. If they do not choose their own lease, \
             lengthen that of the queue";
         let seconds = (lease_ms.div_ceil(1_000) * 4).clamp(30, LEASE_MS_MAX / 1_000);
-        self.entry(&text, remedy).run(&format!("queue alter {name} --lease {seconds}s"))
+        self.entry(&text, remedy).run_on(
+            "queue alter",
+            &[name],
+            &[("lease", &format!("{seconds}s"))],
+        )
     }
 
     fn failing(&self) -> Entry {
         let text = format!("Over a tenth of the attempts in {} fail, and are retried.", self.name);
         match self.queue.known_jobs() {
-            Some(_) => self
-                .entry(&text, "Read their errors")
-                .run(&format!("job ls {} --state retrying", self.name)),
+            Some(_) => self.entry(&text, "Read their errors").run_on(
+                "job ls",
+                &[self.name],
+                &[("state", "retrying")],
+            ),
             None => self.entry(&text, "Read the errors in the log of its consumers"),
         }
     }
@@ -174,9 +183,11 @@ impl Case<'_> {
                 "{name} has {} for which {name}{DEAD_LETTER_SUFFIX} or the disk has no room.",
                 self.amount(pending, "dead letter")
             );
-            return self
-                .entry(&text, "Retry or delete the earlier ones")
-                .run(&format!("failed ls {name}"));
+            return self.entry(&text, "Retry or delete the earlier ones").run_on(
+                "failed ls",
+                &[name],
+                &[],
+            );
         }
         let letters = self
             .store
@@ -206,7 +217,7 @@ impl Case<'_> {
         }
         let remedy =
             "Correct their cause, and then retry or delete them. This shows them by task and error";
-        self.entry(&text, remedy).run(&format!("failed ls {name}"))
+        self.entry(&text, remedy).run_on("failed ls", &[name], &[])
     }
 
     fn paused(&self) -> Option<Entry> {
@@ -217,13 +228,17 @@ impl Case<'_> {
             (false, true) => "Takes",
             (false, false) => {
                 let group = self.queue.groups.iter().find(|(_, it)| it.paused)?.1.name();
-                let command = format!("queue group alter {name} {} --paused no", quoted(group));
                 let text = format!("The group {group} of {name} is paused.");
-                return Some(self.entry(&text, "Resume it").run(&command));
+                let entry = self.entry(&text, "Resume it");
+                return Some(entry.run_on(
+                    "queue group alter",
+                    &[name, group],
+                    &[("paused", "no")],
+                ));
             }
         };
         let text = format!("{what} of {name} are paused.");
-        Some(self.entry(&text, "Resume it").run(&format!("queue resume {name}")))
+        Some(self.entry(&text, "Resume it").run_on("queue resume", &[name], &[]))
     }
 
     fn schedules(&self) -> Vec<Entry> {
@@ -242,9 +257,12 @@ impl Case<'_> {
             );
             let entry = |remedy| Entry::new(self.cause, &subject, &text, remedy);
             Some(match self.queue.pause.puts || self.queue.pause.takes {
-                true => entry("Resume its queue").run(&format!("queue resume {name}")),
-                false => entry("Remove that cause, and then make up for the run")
-                    .run(&format!("schedule run {} --queue {name}", quoted(schedule))),
+                true => entry("Resume its queue").run_on("queue resume", &[name], &[]),
+                false => entry("Remove that cause, and then make up for the run").run_on(
+                    "schedule run",
+                    &[schedule],
+                    &[("queue", name)],
+                ),
             })
         });
         entries.collect()
@@ -268,15 +286,17 @@ impl Case<'_> {
         let text =
             format!("{text} The first is {}: {:.300}", first.id, first.stuck.unwrap_or_default());
         let entry = |remedy| Entry::new(self.cause, &subject, &text, remedy);
-        let dashes = if first.id.starts_with('-') { "-- " } else { "" };
         Some(match &*first.state {
-            "failed" => entry("Correct that cause, and then retry it")
-                .run(&format!("flow retry --workflow {name} {dashes}{}", quoted(&first.id))),
+            "failed" => entry("Correct that cause, and then retry it").run_on(
+                "flow retry",
+                &[&first.id],
+                &[("workflow", name)],
+            ),
             _ => entry(
                 "Correct that cause, and it continues. A step whose message has ended needs \
                  `flow retry`. This lists all of them",
             )
-            .run(&format!("flow ls {name} --stuck")),
+            .run_on("flow ls --stuck", &[name], &[]),
         })
     }
 }

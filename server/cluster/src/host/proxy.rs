@@ -68,6 +68,7 @@ pub struct Proxy {
     departure: Departure,
     /// The clients of this host that have a tunnel, as the leader knows them, with their numbers.
     tunnelled: watch::Sender<HashMap<SocketAddr, usize>>,
+    /// Each connection of a client has a receiver, so that the stop can wait for them.
     stage: watch::Sender<Stage>,
     threads: Threads,
 }
@@ -115,6 +116,7 @@ impl Proxy {
         for ((port, _), sockets) in proxy.listeners.iter().zip(waiting) {
             runtime.spawn(proxy.clone().take_over(*port, sockets));
         }
+        runtime.spawn(proxy.clone().stop_listening(proxy.stage.subscribe()));
         let tunnels = Tunnels(proxy.clone());
         spawn("proxy", move || runtime.block_on(proxy.run(requests))).map(|_| tunnels)
     }
@@ -162,7 +164,19 @@ impl Proxy {
         }
     }
 
-    /// Serves connections that have waited for the start, unless they have ended meanwhile.
+    /// Makes the kernel refuse connections as soon as the host stops. At the end of the process it
+    /// would reset them, and a client of HTTP could not tell whether its request had an effect.
+    ///
+    /// This runs on the thread of [`Proxy::run`], which could make the listeners block again.
+    async fn stop_listening(self: Arc<Self>, mut stage: watch::Receiver<Stage>) {
+        reached(&mut stage, Stage::Closed).await;
+        let backlogs = self.listeners.iter().map(|(port, listener)| (*port, listener.shut_down()));
+        for (port, sockets) in Vec::from_iter(backlogs) {
+            self.clone().take_over(port, sockets).await;
+        }
+    }
+
+    /// Serves connections that have waited in a backlog, unless they have ended meanwhile.
     async fn take_over(self: Arc<Self>, port: u16, sockets: Vec<std::net::TcpStream>) {
         for socket in sockets {
             if let Ok(peer) = socket.set_nonblocking(true).and_then(|()| socket.peer_addr())
@@ -183,14 +197,14 @@ impl Proxy {
             seat = self.spare.clone().acquire_owned() => (seat, true),
         };
         // The thread that serves the socket has to watch it too.
-        let (proxy, socket) = (self.clone(), socket.into_std());
+        let (proxy, socket, stage) = (self.clone(), socket.into_std(), self.stage.subscribe());
         self.threads.spawn(async move {
             let from = (from.0, client);
             let passed = match socket.and_then(TcpStream::from_std) {
                 Ok(socket) if is_surplus => {
                     proxy.clients.as_surplus(proxy.stand_in_for(socket, from)).await
                 }
-                Ok(socket) => proxy.pass_on(socket, from, is_late).await,
+                Ok(socket) => proxy.pass_on(socket, from, is_late, stage).await,
                 Err(error) => Err(error),
             };
             passed.unwrap_or_else(|why| log::info!("connection of {client}: {why}"));
@@ -212,10 +226,8 @@ impl Proxy {
         socket: TcpStream,
         from: (u16, SocketAddr),
         is_late: bool,
+        mut stage: watch::Receiver<Stage>,
     ) -> io::Result<()> {
-        if *self.stage.borrow() > Stage::Serving {
-            return Ok(());
-        }
         let is_ailing = self.ailment.borrow().is_some() || self.departure.has_begun();
         // The stand-in names the reason, and does not depend on the version of the leader.
         if is_ailing && timeout(PROBES_WAIT, asks_readiness(&socket)).await == Ok(true) {
@@ -240,6 +252,9 @@ impl Proxy {
             };
             let (route, connected) = tokio::select! {
                 biased;
+                () = reached(&mut stage, Stage::Closed) => {
+                    return self.stand_in_for(socket, from).await;
+                }
                 attempt = attempt => attempt,
                 () = gives_up => return self.stand_in_for(socket, from).await,
             };
@@ -255,8 +270,10 @@ impl Proxy {
                         !is_cut_off || listed.is_some()
                     };
                     let parts = async {
-                        let mut stage = self.stage.subscribe();
-                        _ = stage.wait_for(|it| *it == Stage::Parting && listed.is_none()).await;
+                        match listed {
+                            Some(_) => pending().await,
+                            None => reached(&mut stage, Stage::Parting).await,
+                        }
                     };
                     return tokio::select! {
                         outcome = copy_both(Box::new(socket), server, at_end, parts) => outcome,
@@ -365,6 +382,10 @@ impl Way {
             Self::Tunnel(_) => None,
         }
     }
+}
+
+async fn reached(stage: &mut watch::Receiver<Stage>, wanted: Stage) {
+    stage.wait_for(|it| *it >= wanted).await.expect("the proxy lasts as long as the process");
 }
 
 /// Returns true if a client asks for metrics or health. With TLS, that may be any client of HTTP.

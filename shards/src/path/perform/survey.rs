@@ -119,10 +119,11 @@ impl Performer {
                 "Spread its busiest queues, or let clients use more connections",
             );
         };
-        let options = format!("--spread {} --spread-order per-key", self.stats.len());
+        let parts = self.stats.len().to_string();
+        let options = [("spread", &*parts), ("spread-order", "per-key")];
         let mut entry = match can_spread {
             true => entry(name, "Use more queues, or spread this one while no keyed message waits")
-                .run(&format!("queue alter {name} {options}")),
+                .run_on("queue alter", &[name], &options),
             false => entry(name, "Divide its work among more queues"),
         };
         entry.queue = Some(name.to_owned());

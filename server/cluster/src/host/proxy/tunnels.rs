@@ -28,6 +28,7 @@ use std::collections::{HashMap, HashSet};
 use std::io::{self, Error};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -46,7 +47,7 @@ pub struct Tunnels(pub(super) Arc<Proxy>);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     Serving,
-    /// It passes no more clients on.
+    /// It refuses new connections, and the stand-in answers those that have waited.
     Closed,
     /// The leader knows, so the tunnels end.
     Parting,
@@ -93,13 +94,30 @@ impl Tunnels {
         });
     }
 
-    /// Ends the connections of a follower's clients without losing a reply.
+    /// Refuses new clients, and ends the connections of a follower's clients without losing a
+    /// reply.
     pub fn part(&self) {
-        let (proxy, (done, is_done)) = (self.0.clone(), std::sync::mpsc::channel());
-        self.0.threads.spawn(async move { done.send(proxy.part().await) });
-        if let Ok(Err(why)) = is_done.recv_timeout(PARTING_WAIT) {
+        let proxy = self.0.clone();
+        proxy.stage.send_replace(Stage::Closed);
+        if let Some(Err(why)) = self.wait_for(async move { proxy.part().await }, PARTING_WAIT) {
             log::warn!("the leader was not told that this host stops: {why}");
         }
+    }
+
+    /// Waits until the remaining connections have had their last replies.
+    pub fn finish(&self) {
+        let proxy = self.0.clone();
+        self.wait_for(async move { proxy.stage.closed().await }, PARTING_WAIT);
+    }
+
+    fn wait_for<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+        patience: Duration,
+    ) -> Option<T> {
+        let (done, is_done) = std::sync::mpsc::channel();
+        self.0.threads.spawn(async move { done.send(task.await).is_ok() });
+        is_done.recv_timeout(patience).ok()
     }
 }
 
@@ -162,7 +180,6 @@ impl Proxy {
             _ if self.tunnelled.borrow().is_empty() => return Ok(()),
             _ => self.survey.borrow().status.leader.clone(),
         };
-        self.stage.send_replace(Stage::Closed);
         let clients = Vec::from_iter(self.tunnelled.borrow().keys().copied());
         if !self.name_parting(&leader, &clients).await? {
             return Ok(());
