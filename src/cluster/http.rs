@@ -1,23 +1,13 @@
-//! Asks a server about its cluster, with hyper over the client's socket, which knows the flags for
-//! TLS.
+//! Asks a server about its cluster, over HTTP.
 
-use std::io::{self, ErrorKind, Read, Write};
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
-use http_body_util::{BodyExt, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
-use hyper::rt::ReadBufCursor;
-use hyper::{Method, Request, StatusCode};
 use ringway_client::{Options, Socket, resolve_url};
 use ringway_cluster::wire::OTHER_SECRET;
+use ringway_command::http::{Cause, Method, Request, StatusCode, exchange, request};
 use ringway_gateway::proto::ClusterStatus;
 use serde_json::{Value, json};
-use tokio::io::Interest;
-use tokio::net::TcpStream;
 
 use crate::connect::ServerArguments;
 use crate::failure::Failure;
@@ -33,12 +23,8 @@ const CHANGE_TIME: Duration = Duration::from_secs(3600);
 const ELECTION_TIME: Duration = Duration::from_secs(8);
 /// How long a host may take to name its cluster, when all hosts are compared.
 const COMPARISON_TIME: Duration = Duration::from_secs(2);
-/// Bytes of a response that are read.
-const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Characters of an unexpected response that an error shows.
 const SHOWN_MAX: usize = 200;
-
-type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// A request that has failed.
 pub enum Setback {
@@ -205,11 +191,8 @@ impl Server {
         route: &str,
         body: String,
     ) -> Result<Request<String>, Failure> {
-        let token = HeaderValue::from_bytes(format!("Bearer {}", self.options.token).as_bytes())
-            .map_err(|_| Failure::usage("the token has a control character", "check --token"))?;
-        let request = Request::builder().method(method).uri(format!("/v1/cluster{route}"));
-        let request = request.header(HOST, "localhost").header(AUTHORIZATION, token).body(body);
-        Ok(request.expect("the routes are valid paths"))
+        request(method, &format!("/v1/cluster{route}"), &self.options.token, body)
+            .map_err(|_| Failure::usage("the token has a control character", "check --token"))
     }
 }
 
@@ -317,94 +300,6 @@ fn is_end(error: &io::Error) -> bool {
 /// Returns true if a read has timed out. For an attempt to connect, that is `TimedOut`.
 fn is_silence(error: &io::Error) -> bool {
     error.kind() == ErrorKind::WouldBlock
-}
-
-fn exchange(
-    socket: Socket,
-    request: Request<String>,
-    time: Duration,
-) -> Result<(StatusCode, Bytes), Cause> {
-    let response = async {
-        socket.stream().set_nonblocking(true)?;
-        let readiness = TcpStream::from_std(socket.stream().try_clone()?)?;
-        let (mut sender, connection) = http1::handshake(Connection { socket, readiness }).await?;
-        // Its errors reach the request.
-        tokio::spawn(connection);
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        Ok((head.status, Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes()))
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let why = format!("it has not replied within {} s", time.as_secs());
-    let late = |_| io::Error::new(ErrorKind::WouldBlock, why);
-    runtime.block_on(async { tokio::time::timeout(time, response).await.map_err(late)? })
-}
-
-/// A socket that does not block, as hyper needs it. Each operation is tried before it waits, since
-/// TLS may have bytes although the kernel has none.
-struct Connection {
-    socket: Socket,
-    /// The same connection, which only tells when to try again.
-    readiness: TcpStream,
-}
-
-impl Connection {
-    /// Makes Tokio wait for a new event, which it does after an operation that would block.
-    fn clear(&self, interest: Interest) {
-        self.readiness.try_io(interest, || Err::<(), _>(ErrorKind::WouldBlock.into())).ok();
-    }
-
-    fn writing<T>(
-        &mut self,
-        context: &mut Context<'_>,
-        write: impl Fn(&mut Socket) -> io::Result<T>,
-    ) -> Poll<io::Result<T>> {
-        loop {
-            match write(&mut self.socket) {
-                Err(why) if why.kind() == ErrorKind::WouldBlock => {
-                    ready!(self.readiness.poll_write_ready(context))?;
-                    self.clear(Interest::WRITABLE);
-                }
-                written => return Poll::Ready(written),
-            }
-        }
-    }
-}
-
-impl hyper::rt::Read for Connection {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        mut buffer: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        let mut bytes = vec![0; buffer.remaining()];
-        loop {
-            match self.socket.read(&mut bytes) {
-                Err(why) if why.kind() == ErrorKind::WouldBlock => {
-                    ready!(self.readiness.poll_read_ready(context))?;
-                    self.clear(Interest::READABLE);
-                }
-                read => return Poll::Ready(read.map(|count| buffer.put_slice(&bytes[..count]))),
-            }
-        }
-    }
-}
-
-impl hyper::rt::Write for Connection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.writing(context, |socket| socket.write(bytes))
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.writing(context, Socket::flush)
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@
 //! The server itself is asked, because it may run on another host or be another version.
 
 use std::fmt;
-use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
 use ringway_client::{Options, Socket};
+use ringway_command::http::{self, Method, StatusCode};
 use ringway_command::terminal;
 use serde::{Deserialize, Serialize};
 
@@ -17,8 +17,6 @@ const METRIC: &str = "ringway_driver_info{";
 const UNKNOWN: &str = "unknown";
 /// A server whose disk stalls shows its metrics after 4 s.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// More than the metrics of the most shards.
-const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 
 /// How a server does its I/O.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,18 +31,13 @@ pub struct Driver {
 impl Driver {
     /// Reads it from the metrics of the server at `host:port`, with the token and TLS of `options`.
     pub fn ask(address: &str, options: &Options) -> Self {
-        let asked = Socket::connect(address, options, PATIENCE).and_then(|mut socket| {
-            let login = match options.token.as_str() {
-                "" => String::new(),
-                token => format!("authorization: Bearer {token}\r\n"),
-            };
-            // A response of HTTP/1.0 has no chunks, and ends with the connection.
-            let request = format!("GET /metrics?queues=0 HTTP/1.0\r\n{login}\r\n");
-            socket.write_all(request.as_bytes())?;
-            socket.flush()?;
-            Self::read(BufReader::new(socket.take(RESPONSE_BYTES_MAX)))
-        });
-        asked.unwrap_or_else(|error| Self::unknown(format!("/metrics cannot be read: {error}")))
+        let request = http::request(Method::GET, "/metrics?queues=0", &options.token, "".into());
+        let send = |it| http::exchange(Socket::connect(address, options, PATIENCE)?, it, PATIENCE);
+        match request.and_then(send) {
+            Ok((StatusCode::OK, page)) => Self::read(&String::from_utf8_lossy(&page)),
+            Ok((status, _)) => Self::unknown(format!("/metrics answers {status}")),
+            Err(error) => Self::unknown(format!("this port does not serve /metrics: {error}")),
+        }
     }
 
     /// Asks a server that a benchmark has started.
@@ -72,17 +65,8 @@ impl Driver {
         self.name != other.name && self.name != UNKNOWN && other.name != UNKNOWN
     }
 
-    fn read(mut response: impl BufRead) -> io::Result<Self> {
-        if !response.fill_buf()?.starts_with(b"H") {
-            return Ok(Self::unknown("this port does not serve /metrics"));
-        }
-        let mut lines = response.lines();
-        let first = lines.next().transpose()?.unwrap_or_default();
-        let (_, status) = first.split_once(' ').unwrap_or_default();
-        if !status.starts_with("200") {
-            return Ok(Self::unknown(format!("/metrics answers {status}")));
-        }
-        let found = lines.map_while(Result::ok).filter_map(|line| {
+    fn read(page: &str) -> Self {
+        let found = page.lines().filter_map(|line| {
             let labels = line.strip_prefix(METRIC)?;
             Some(Self { name: label(labels, "driver")?, reason: label(labels, "reason")? })
         });
@@ -90,7 +74,7 @@ impl Driver {
             name: format!("{}+{}", one.name, other.name),
             reason: format!("{}; {}", one.reason, other.reason),
         });
-        Ok(all.unwrap_or_else(|| Self::unknown("/metrics names none, as in earlier versions")))
+        all.unwrap_or_else(|| Self::unknown("/metrics names none"))
     }
 }
 
@@ -111,8 +95,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_names_the_driver_or_why_it_is_unknown() {
-        let page = |line| format!("HTTP/1.0 200 OK\r\n\r\n# HELP ringway_driver_info\n{line}\n");
+    fn a_page_names_the_driver_or_why_it_is_unknown() {
+        let page = |line| format!("# HELP ringway_driver_info\n{line}\n");
         for (response, expected) in [
             (
                 page(r#"ringway_driver_info{driver="epoll",reason="a \"filter\", or so"} 1"#),
@@ -127,11 +111,8 @@ mod tests {
             ),
             (page("ringway_shards 2"), "unknown (/metrics names none"),
             (page(r#"ringway_driver_info{driver="ep"#), "unknown (/metrics names none"),
-            ("HTTP/1.0 403 Forbidden\r\n\r\n".into(), "unknown (/metrics answers 403 Forbidden)"),
-            ("\x10\0\0\0".into(), "unknown (this port does not serve"),
-            (String::new(), "unknown (this port does not serve"),
         ] {
-            let driver = Driver::read(response.as_bytes()).expect("it is text").to_string();
+            let driver = Driver::read(&response).to_string();
             assert!(driver.starts_with(expected), "{response:?} gave {driver}");
         }
     }

@@ -10,7 +10,6 @@ use std::fs;
 use std::hash::{DefaultHasher, Hasher};
 use std::path::Path;
 use std::process::Command;
-use std::time::SystemTime;
 
 use ringway_measure::baseline::saved::Host;
 use ringway_measure::driver::Driver;
@@ -89,7 +88,7 @@ impl Setup {
         let files = files.map(|name| format!(", {name}")).unwrap_or_default();
         Ok(Self {
             commit,
-            date: humantime::format_rfc3339(SystemTime::now()).to_string()[..10].to_owned(),
+            date: jiff::Timestamp::now().strftime("%F").to_string(),
             host: format!("{cpus} CPUs ({cpu}), Linux {kernel}{files}"),
             program: program.finish(),
             driver: Driver::of_program(&bench.program).to_string(),

@@ -4,6 +4,7 @@
 pub mod confirm;
 pub mod connect;
 pub mod failure;
+pub mod http;
 pub mod logging;
 pub mod output;
 pub mod patience;

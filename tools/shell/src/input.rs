@@ -1,11 +1,11 @@
 //! Where messages come from: arguments, lines of stdin, or all of stdin.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, BufRead, BufReader, ErrorKind, IsTerminal, Read};
-use std::iter;
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::os::unix::ffi::OsStrExt;
 
 use clap::Args;
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use ringway_command::failure::{Failure, Outcome};
 
 /// Bytes of stdin that are read ahead.
@@ -102,13 +102,10 @@ pub fn payload(argument: &OsStr) -> Result<Vec<u8>, Failure> {
 /// Lines may end as Windows writes them, and begin with its byte-order mark; UTF-16 becomes UTF-8.
 /// The first line decides, so that a `\r` at the end of a later one is kept where others have none.
 fn lines<R: Read>(mut reader: BufReader<R>, sink: &mut impl Sink) -> Result<u64, Failure> {
-    let unit: Option<fn([u8; 2]) -> u16> = match reader.fill_buf().map_err(unreadable)? {
-        [0xff, 0xfe, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    };
-    if let Some(unit) = unit {
-        let decoded: Box<dyn Read + '_> = Box::new(Utf16 { reader, unit });
+    let marked = Encoding::for_bom(reader.fill_buf().map_err(unreadable)?);
+    if let Some((encoding, _)) = marked.filter(|(encoding, _)| *encoding != UTF_8) {
+        let decoder = Some(encoding.new_decoder_without_bom_handling());
+        let decoded: Box<dyn Read + '_> = Box::new(Decoded { reader, decoder });
         return lines(BufReader::with_capacity(READ_AHEAD_BYTES, decoded), sink);
     }
     let (mut line, mut count, mut ending) = (Vec::new(), 0, &b"\n"[..]);
@@ -129,35 +126,29 @@ fn lines<R: Read>(mut reader: BufReader<R>, sink: &mut impl Sink) -> Result<u64,
     Ok(count)
 }
 
-/// Text in UTF-16 that is read as UTF-8.
-struct Utf16<R> {
+/// Text that is read as UTF-8. `encoding_rs_io` would replace malformed bytes without an error.
+struct Decoded<R> {
     reader: BufReader<R>,
-    /// Makes a unit of its two bytes.
-    unit: fn([u8; 2]) -> u16,
+    /// `None` after the end of the text.
+    decoder: Option<Decoder>,
 }
 
-impl<R: Read> Read for Utf16<R> {
-    /// Reads at least one character, and then those that are at hand.
+impl<R: Read> Read for Decoded<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let (mut end, mut failed) = (0, None);
-        while end == 0 || self.reader.buffer().len() >= 4 && out.len() - end >= 4 {
-            let units = iter::from_fn(|| {
-                let mut bytes = [0; 2];
-                if self.reader.fill_buf().is_ok_and(|rest| rest.is_empty()) {
-                    return None;
-                }
-                failed = self.reader.read_exact(&mut bytes).err();
-                failed.is_none().then(|| (self.unit)(bytes))
-            });
-            let Some(character) = char::decode_utf16(units).next() else { break };
-            let character = character.map_err(|_| no_utf16())?;
-            end += character.encode_utf8(&mut out[end..]).len();
+        while let Some(decoder) = &mut self.decoder {
+            let input = self.reader.fill_buf()?;
+            let is_last = input.is_empty();
+            let (result, read, written) =
+                decoder.decode_to_utf8_without_replacement(input, out, is_last);
+            self.reader.consume(read);
+            self.decoder.take_if(|_| is_last);
+            match result {
+                DecoderResult::Malformed(..) => return Err(no_utf16()),
+                _ if written > 0 => return Ok(written),
+                _ => {}
+            }
         }
-        match failed {
-            Some(error) if error.kind() == ErrorKind::UnexpectedEof => Err(no_utf16()),
-            Some(error) => Err(error),
-            None => Ok(end),
-        }
+        Ok(0)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Requests of Amazon SQS in JSON: single sends, and batches that are sent, received and deleted.
 
 use std::fs;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use aws_lc_rs::{digest, hmac};
 use ringway_measure::runner::figure::{Failure, Figures};
@@ -143,9 +143,9 @@ fn request(action: &str, headers: &str, body: &str) -> Vec<u8> {
 fn signature(body: &str) -> String {
     let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
     let hash = |text: &str| hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
-    let time =
-        humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(['-', ':'], "");
-    let scope = format!("{}/us-east-1/sqs/aws4_request", &time[..8]);
+    let now = jiff::Timestamp::now();
+    let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
+    let scope = format!("{}/us-east-1/sqs/aws4_request", now.strftime("%Y%m%d"));
     let names = "content-type;host;x-amz-date;x-amz-target";
     let request = hash(&format!(
         "POST\n/\n\ncontent-type:{TYPE}\nhost:a\nx-amz-date:{time}\n\

@@ -2,6 +2,7 @@
 //! parts of URLs with escapes.
 
 use super::problem::Problem;
+use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 
@@ -24,29 +25,22 @@ pub fn line_of(text: &[u8], at: usize) -> usize {
     1 + before.iter().filter(|byte| **byte == b'\n').count()
 }
 
-/// Reads a body as text. JSON begins with a character of ASCII, by which UTF-16 is recognised.
+/// Reads a body as text. JSON begins with a character of ASCII, so UTF-16 needs no mark.
 pub fn decode(body: &[u8]) -> Result<Cow<'_, str>, Problem> {
-    let (unit, bytes): (fn([u8; 2]) -> u16, _) = match body {
-        [0xef, 0xbb, 0xbf, rest @ ..] => return utf8(rest),
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        [1..=127, 0, ..] => (u16::from_le_bytes, body),
-        [0, 1..=127, ..] => (u16::from_be_bytes, body),
-        _ => return utf8(body),
+    let unmarked = match body {
+        [1..=127, 0, ..] => UTF_16LE,
+        [0, 1..=127, ..] => UTF_16BE,
+        _ => UTF_8,
     };
-    let (units, []) = bytes.as_chunks::<2>() else { return Err(unreadable("UTF-16", 1)) };
-    let units: Vec<u16> = units.iter().map(|bytes| unit(*bytes)).collect();
-    let text = String::from_utf16(&units).map_err(|_| unreadable("UTF-16", 1))?;
-    Ok(Cow::Owned(text))
-}
-
-fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, Problem> {
-    let wrong = |why: std::str::Utf8Error| unreadable("UTF-8", line_of(bytes, why.valid_up_to()));
-    std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(wrong)
-}
-
-fn unreadable(encoding: &str, line: usize) -> Problem {
-    Problem::wrong(format!("line {line} of the body is not {encoding}: save the text as UTF-8"))
+    match unmarked.decode(body) {
+        (text, _, false) => Ok(text),
+        (text, encoding, true) => {
+            let at = text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default();
+            let (line, name) = (line_of(text.as_bytes(), at), encoding.name());
+            let sentence = format!("line {line} of the body is not {name}: save the text as UTF-8");
+            Err(Problem::wrong(sentence))
+        }
+    }
 }
 
 #[cfg(test)]

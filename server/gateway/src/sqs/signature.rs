@@ -12,6 +12,9 @@ use crate::queues::{Queues, Refused};
 use aws_lc_rs::{digest, hmac};
 use http::request::Parts;
 use http::{HeaderName, header};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ringway_protocol::Code;
 use ringway_shards::executor::Handle;
@@ -21,7 +24,6 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::UNIX_EPOCH;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -193,12 +195,15 @@ impl<'a> Signature<'a> {
     }
 }
 
+/// The form of `X-Amz-Date`.
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
+
 /// Returns the time in the header `Date` as `X-Amz-Date` would have it.
 fn date_of(head: &Parts) -> Cow<'_, str> {
     let date = text(head, header::DATE).unwrap_or_default();
     let of_http = httpdate::parse_http_date(&date.replace("-0000", "GMT").replace("+0000", "GMT"));
-    let spell = |time| humantime::format_rfc3339_seconds(time).to_string().replace(['-', ':'], "");
-    of_http.map_or(date.into(), |time| spell(time).into())
+    let time = of_http.ok().and_then(|time| Timestamp::try_from(time).ok());
+    time.map_or(date.into(), |time| time.strftime(TIME_FORMAT).to_string().into())
 }
 
 /// Returns the hosts and paths that the client may have signed. SDKs remove empty segments and dots
@@ -234,15 +239,8 @@ fn normalized(path: &str) -> String {
 
 /// Reads a time such as `20270131T120000Z`.
 fn seconds_of(time: &str) -> Option<u64> {
-    let (time, mut spelt) =
-        (<&[u8; 16]>::try_from(time.as_bytes()).ok()?, *b"____-__-_____:__:___");
-    spelt
-        .iter_mut()
-        .filter(|place| **place == b'_')
-        .zip(time)
-        .for_each(|(place, byte)| *place = *byte);
-    let time = humantime::parse_rfc3339(str::from_utf8(&spelt).ok().filter(|it| it.is_ascii())?);
-    Some(time.ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs())
+    let read = DateTime::strptime(TIME_FORMAT, time).ok().filter(|_| time.len() == 16)?;
+    Offset::UTC.to_timestamp(read).ok()?.as_second().try_into().ok()
 }
 
 /// Decides about a request before its body is read. Returns the key with which its signature has to
