@@ -164,7 +164,7 @@ def serve(options: argparse.Namespace, folder: str) -> Iterator[Server]:
     ready = Path(folder, "port")
     ready.unlink(missing_ok=True)
     command = [options.program, "serve", f"--data={folder}/data", f"--port-file={ready}"]
-    command += ["--listen=127.0.0.1:0", "--shard-ports=none", "--spin=0s"]
+    command += ["--listen=127.0.0.1:0", "--spin=0s"]
     command += [f"--shards={options.shards}"]
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
         try:

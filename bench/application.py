@@ -38,7 +38,6 @@ class Run(NamedTuple):
     flags: str = ""
     is_stored: bool = False
     shards: int = 1
-    shard_ports: str = "none"
 
 
 class Result(NamedTuple):
@@ -79,13 +78,6 @@ ROWS = {
         TRACKED_JOB,
         SINGLE,
         4,
-    ),
-    "one-port": Row(
-        "server: such a job on 12 shards with one port, against the shards' ports",
-        "server_us",
-        TRACKED_JOB._replace(shards=12),
-        TRACKED_JOB._replace(shards=12, shard_ports="0"),
-        1.15,
     ),
     "queues": Row(
         "server: `load --queues 100 --uniform queues` with `--data`, against one queue",
@@ -197,7 +189,7 @@ def measure(commands: dict[str, list[str]], duration: float, run: Run) -> Result
         echoed = json.loads(subprocess.check_output([*commands["echo"], f"--duration={duration}s"]))
         return Result(echoed["cpu_ns"] / echoed["jobs"] / 1000, 0, echoed["jobs"] / duration)
     with tempfile.TemporaryDirectory() as folder:
-        flags = [f"--shard-ports={run.shard_ports}", *[f"--data={folder}"] * run.is_stored]
+        flags = [f"--data={folder}"] * run.is_stored
         server = (
             serving_redis(folder, run.is_stored)
             if run.client == "bullmq"

@@ -127,7 +127,7 @@ def serve(arguments: argparse.Namespace, folder: Path) -> Iterator[Server]:
     """Runs a server on one CPU and this program on another, and then kills the server."""
     port = folder / "port"
     port.unlink(missing_ok=True)
-    flags = ["--shards=1", "--spin=0s", "--listen=127.0.0.1:0", "--shard-ports=none"]
+    flags = ["--shards=1", "--spin=0s", "--listen=127.0.0.1:0"]
     flags += [f"--data={folder}/data", f"--port-file={port}", f"--memory={arguments.memory}"]
     flags += ["--queue-bytes-max=100GiB", "--queue-messages-max=100000000", "--log=off"]
     with subprocess.Popen([arguments.program, "serve", *flags]) as process:

@@ -22,7 +22,7 @@ COPY --from=build /image /
 COPY --from=build --chown=65532:65532 /owned /
 USER 65532:65532
 # With pinned shards, all containers of a machine would take the same first CPUs.
-ENV RINGWAY_LISTEN=0.0.0.0:7311 RINGWAY_SHARD_PORTS=none RINGWAY_DATA=/data
+ENV RINGWAY_LISTEN=0.0.0.0:7311 RINGWAY_DATA=/data
 ENV RINGWAY_PIN_SHARDS=false
 VOLUME /data
 EXPOSE 7311

@@ -10,7 +10,6 @@ x-host: &host
     - --data=/data
     - --listen=0.0.0.0:7311
     # The addresses of shards would mean nothing outside of Compose's network.
-    - --shard-ports=none
     - --shards=1
     # The hosts share their CPUs with each other and with the clients.
     - --spin=0s

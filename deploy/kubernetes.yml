@@ -78,7 +78,6 @@ spec:
             - serve
             - --data=/data
             - --listen=0.0.0.0:7311
-            - --shard-ports=none
             - --shards=2
             # The pod shares the CPUs of its node.
             - --pin-shards=false

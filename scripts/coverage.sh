@@ -18,7 +18,7 @@ profdata=$(tool llvm-profdata)
 cov=$(tool llvm-cov)
 
 tests=(cargo test --workspace --target-dir "$out" --lib)
-for name in wire queue plane faults chaos released; do tests+=(--test "$name"); done
+for name in wire queue plane faults chaos; do tests+=(--test "$name"); done
 export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/coverage.sh LLVM_PROFILE_FILE=$out/profiles/%4m.profraw
 mkdir -p "$out"
 "${tests[@]}" --no-run 2>&1 | tee /dev/stderr |

@@ -23,7 +23,6 @@ fi
 PATH=$environment/bin:$PATH
 pip install --quiet --disable-pip-version-check "clients/python[test-django]"
 
-(($#)) || scripts/released.sh f51c540f/site_with_django.py
 cd clients/python
 mypy --cache-dir "$environment/mypy" src/ringway/django/{,management/commands/}*.py \
   tests_django/*.py tests_django/shop

@@ -46,5 +46,4 @@ fi
 unformatted=$(gofmt -l clients/go bench/go tests)
 [[ -z $unformatted ]] || { echo "go: run gofmt -w on:" $unformatted >&2; exit 1; }
 for it in clients/go bench/go/application tests/{*,*/*}/go; do go vet -C "$it" ./...; done
-(($#)) || scripts/released.sh f51c540f/go.py
 go test -C clients/go -count=1 ./... "$@"

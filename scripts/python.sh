@@ -24,7 +24,7 @@ cd clients/python
 scripts=(../../bench/{ageing,application,shapes,fast_paths,overview,pauses,tasks,versions}.py)
 scripts+=(../../scripts/sandbox.py)
 example=../../deploy/balancer/shop.py tests=(../../tests/program/sqs/{promises,proxies,recipe}.py)
-tests+=(../../tests/program/consumers ../../tests/released/f51c540f ../../tests/{k6.py,contract})
+tests+=(../../tests/program/consumers ../../tests/{k6.py,contract})
 tests+=(../../tests/release-check)
 ruff check --quiet --config pyproject.toml . "${scripts[@]}" $example
 ruff check --quiet --config pyproject.toml --ignore D1 "${tests[@]}"

@@ -117,7 +117,7 @@ fn loads(bench: &Bench) -> Result<Vec<Played>, String> {
         let division = host.divide(shards, &[]);
         scenario.fit(&division, None)?;
         let (shards, cpus) = (shards.to_string(), format_cpu_list(&division.server));
-        let flags = ["--shards", &shards, "--cpus", &cpus, "--shard-ports", "0"].map(str::to_owned);
+        let flags = ["--shards", &shards, "--cpus", &cpus].map(str::to_owned);
         let server = Server::start(&bench.program, &flags).map_err(|error| error.to_string())?;
         let connect = Settings { address: server.address().to_owned(), ..Settings::default() };
         let never = AtomicBool::new(false);

@@ -26,7 +26,7 @@ use ringway_shards::plane::PlaneConfig;
 use ringway_shards::queue::{Quota, Quotas};
 use ringway_spans::Export;
 
-use addresses::{address, gateway_ports, http_names, missing_protection, shard_listen};
+use addresses::{address, gateway_ports, http_names, missing_protection};
 
 use crate::connect::first_line;
 use crate::failure::Failure;
@@ -75,7 +75,6 @@ impl Config {
         let mut users = settings.users.clone().map(Users::new);
         let mut plane = PlaneConfig {
             listen,
-            shard_listen: shard_listen(listen, settings.shard_ports)?,
             gateway_ports: gateway_ports(settings)?,
             data: settings.data.clone(),
             partitions: partitions(settings)?,
@@ -412,21 +411,13 @@ mod tests {
     fn the_defaults_are_right() {
         let config = config("").expect("defaults");
         assert_eq!(config.plane.listen.to_string(), "127.0.0.1:7311");
-        assert_eq!(config.plane.shard_listen.map(|address| address.port()), Some(7312));
         assert_eq!(config.plane.defaults, QueueOptions::default());
         assert!(config.plane.token.is_empty() && config.shards.is_none());
     }
 
     #[test]
-    fn shard_ports_follow_the_plane() {
-        let port = |file| {
-            let listen = config(file).map(|config| config.plane.shard_listen);
-            listen.map(|found| found.map(|address| address.port()))
-        };
-        assert_eq!(port("listen = '[::1]:9000'"), Ok(Some(9001)));
-        assert_eq!(port("listen = '127.0.0.1:0'"), Ok(Some(0)));
-        assert_eq!(port("shard_ports = 0"), Ok(Some(0)));
-        assert_eq!(port("shard_ports = 'none'"), Ok(None));
+    fn shard_ports_are_accepted() {
+        assert!(config("shard_ports = 0").is_ok() && config("shard_ports = 'none'").is_ok());
     }
 
     #[test]
@@ -449,8 +440,6 @@ mod tests {
             ("twice", "cluster_listen = 'localhost'\ndata = 'a'\ncluster_hosts = 'a,A:7310'"),
             ("shards", "shards = 0"),
             ("shards", "shards = 257"),
-            ("shard_ports", "shard_ports = 7311"),
-            ("shard_ports", "listen = '127.0.0.1:65535'"),
             ("advertise", "advertise = 'two words'"),
             ("token", "token = ''"),
             ("token_file", "token = 'a'\ntoken_file = 'b'"),

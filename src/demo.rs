@@ -195,7 +195,7 @@ pub fn serve_command(cpus: &Division, folder: &Folder) -> std::io::Result<Comman
     let mut command = ringway(&std::env::current_exe().or_else(started_as)?);
     command
         .envs(INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))))
-        .args(["serve", "--listen", "127.0.0.1:0", "--shard-ports", "0", "--until-stdin-ends"])
+        .args(["serve", "--listen", "127.0.0.1:0", "--until-stdin-ends"])
         .args(["--shards", &cpus.shards.to_string(), "--cpus", &format_cpu_list(&cpus.server)])
         // The flag `--data` overrides this variable.
         .env("RINGWAY_IN_MEMORY", "true")

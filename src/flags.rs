@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::settings::Settings;
 use crate::settings::storing::Source;
-use crate::units::{CpuList, Memory, QuotaList, ShardCount, ShardPorts, Size, Span, count};
+use crate::units::{CpuList, Memory, QuotaList, ShardCount, Size, Span, count};
 use crate::values::switch;
 
 /// What was said on the command line or in the environment.
@@ -138,11 +138,11 @@ pub struct Flags {
         num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pin_shards: Option<bool>,
 
-    /// First of the shards' own ports: a port, 0 for any, next, or none [default: next]
-    #[arg(long, value_name = "PORT", env = "RINGWAY_SHARD_PORTS")]
-    shard_ports: Option<ShardPorts>,
+    /// Has no effect, since clients reach all shards through one port
+    #[arg(long, hide = true, env = "RINGWAY_SHARD_PORTS")]
+    shard_ports: Option<String>,
 
-    /// Host name or address that clients are told for the shards [default: the one they reached]
+    /// Name under which clients reach this host of a cluster [default: its own address]
     #[arg(long, value_name = "HOST", env = "RINGWAY_ADVERTISE")]
     advertise: Option<String>,
 

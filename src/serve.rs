@@ -380,8 +380,6 @@ fn announce(
 
 fn describe(plane: &Plane, storage: &str) {
     let shards = plane.stats().len();
-    let ports: Vec<_> =
-        plane.shard_addresses().iter().map(|address| address.port().into()).collect();
     let cpus = match Pinning::chosen() {
         Pinning::Off => "any CPU".to_owned(),
         _ => format!("CPU {}", CpuList(plane.cpus().to_vec())),
@@ -391,10 +389,9 @@ fn describe(plane: &Plane, storage: &str) {
         GatewayPorts::All | GatewayPorts::None => String::new(),
     };
     notice(format_args!(
-        "serving on {}: {shards} shard{} on {cpus}{}{gateway}, {storage}, driver {}",
+        "serving on {}: {shards} shard{} on {cpus}{gateway}, {storage}, driver {}",
         plane.address(),
         if shards == 1 { "" } else { "s" },
-        if ports.is_empty() { String::new() } else { format!(", own port {}", CpuList(ports)) },
         driver::choice(),
     ));
     if plane.shares_cpus() {

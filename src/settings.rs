@@ -12,12 +12,13 @@ use std::path::PathBuf;
 use ringway_gateway::front;
 use ringway_protocol::options::QueueOptions;
 use ringway_shards::limits;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use toml::Table;
 
 use crate::failure::Failure;
 use crate::flags::Flags;
-use crate::units::{CpuList, Memory, QuotaList, ShardCount, ShardPorts, Size, Span};
+use crate::units::{CpuList, Memory, QuotaList, ShardCount, Size, Span};
 use crate::values;
 
 /// The effective settings; a field's name is its key in the file.
@@ -40,7 +41,9 @@ pub struct Settings {
     pub shards: ShardCount,
     pub cpus: CpuList,
     pub pin_shards: bool,
-    pub shard_ports: ShardPorts,
+    /// Has no effect.
+    #[serde(skip_serializing)]
+    pub shard_ports: Option<IgnoredAny>,
     pub advertise: String,
     #[serde(skip_serializing)]
     pub token: Option<String>,
@@ -108,7 +111,7 @@ impl Default for Settings {
             shards: ShardCount::Auto,
             cpus: CpuList::default(),
             pin_shards: true,
-            shard_ports: ShardPorts::Next,
+            shard_ports: None,
             advertise: String::new(),
             token: None,
             token_file: None,

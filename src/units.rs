@@ -73,41 +73,6 @@ impl Display for Memory {
     }
 }
 
-/// Where the shards' own ports are.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ShardPorts {
-    /// From the port after the server's on; any free ones if that one is 0.
-    Next,
-    /// No shard has a port of its own.
-    None,
-    /// The first shard has this port, the others follow; 0 for any free ones.
-    From(u16),
-}
-
-impl FromStr for ShardPorts {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match &*text.to_lowercase() {
-            "next" => Ok(Self::Next),
-            "none" => Ok(Self::None),
-            _ => count(text).map(Self::From).map_err(|_| {
-                format!("'{text}' is not a port: write a number, 0 for any, next or none")
-            }),
-        }
-    }
-}
-
-impl Display for ShardPorts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Next => f.write_str("next"),
-            Self::None => f.write_str("none"),
-            Self::From(port) => port.fmt(f),
-        }
-    }
-}
-
 /// Logical CPUs as the kernel numbers them: `0-3,8`. Empty for every allowed one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CpuList(pub Vec<usize>);
@@ -170,7 +135,7 @@ impl Display for QuotaList {
     }
 }
 
-ringway_command::as_text!(Memory ShardCount ShardPorts CpuList QuotaList);
+ringway_command::as_text!(Memory ShardCount CpuList QuotaList);
 
 #[cfg(test)]
 mod tests {
@@ -223,10 +188,6 @@ mod tests {
         check::<ShardCount>("Auto", "auto");
         check::<ShardCount>("12", "12");
         refuse::<ShardCount>("all");
-        check::<ShardPorts>("none", "none");
-        check::<ShardPorts>("next", "next");
-        check::<ShardPorts>("0", "0");
-        refuse::<ShardPorts>("65536");
     }
 
     #[test]

@@ -30,7 +30,7 @@ class Run(ExitStack):
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.log = self.enter_context((self.folder / "log").open("a"))
         self.push(self.print_log_after_error)
-        serve = "serve --in-memory --listen 127.0.0.1:0 --shard-ports none --shards 1"
+        serve = "serve --in-memory --listen 127.0.0.1:0 --shards 1"
         serve += " --port-file port"
         slow = "--greeting-timeout 1m --frame-timeout 1m --heartbeat 1m"
         self.server = self.spawn([sys.argv[1], *serve.split(), *slow.split()])

@@ -92,7 +92,7 @@ func rate(perSecond float64) string {
 func startRingway(folder string) (address string) {
 	portFile := filepath.Join(folder, "port")
 	serve(os.Getenv("RINGWAY"), "serve", "--listen", "127.0.0.1:0", "--shards", "1",
-		"--in-memory", "--shard-ports", "none", "--port-file", portFile)
+		"--in-memory", "--port-file", portFile)
 	await("ringway", func() bool {
 		line, _ := os.ReadFile(portFile)
 		address = strings.TrimSpace(string(line))

@@ -44,7 +44,7 @@ func (j *callJob) put(ctx context.Context, payload []byte, options []PutOption) 
 		if !refusedWith(err, ErrUnsupported) && err != errAttributesTooLarge {
 			return err
 		}
-		j.id, j.isGenerated = "", false // the queue was spread, or its cluster has older hosts
+		j.id, j.isGenerated = "", false // the queue was spread
 	}
 	return j.store(ctx, &m)
 }

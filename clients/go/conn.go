@@ -363,7 +363,7 @@ func (c *conn) forget(number uint32) {
 	}
 }
 
-// withdraw ends the wait of a request in the server, unless that is too old and refuses this.
+// withdraw ends the wait of a request in the server.
 func (c *conn) withdraw(number uint32) {
 	c.mu.Lock()
 	if _, waits := c.pending[number]; waits && c.err == nil && !c.ending {

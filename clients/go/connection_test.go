@@ -286,24 +286,6 @@ func TestTakesStayWithThePartThatHasUrgentMessages(t *testing.T) {
 	}
 }
 
-func TestShardsThatAreOutOfReachAreServedByTheFirstConnection(t *testing.T) {
-	ctx := begin(t)
-	client := connect(t, shared.Address, ringway.WithDialer(
-		func(ctx context.Context, kind, address string) (net.Conn, error) {
-			if address != shared.Address {
-				<-ctx.Done()
-			}
-			conn, err := new(net.Dialer).DialContext(ctx, kind, address)
-			if err != nil {
-				return nil, err
-			}
-			return &socket{Conn: conn, older: true}, nil
-		}))
-	q := must(client.Declare(ctx, newName()))(t)
-	work(ctx, t, q, 1, echo)
-	equal(t, string(must(q.Call(ctx, []byte("a")))(t)), "a")
-}
-
 func TestUsersWithFewPermissions(t *testing.T) {
 	ctx := begin(t)
 	folder := t.TempDir()

@@ -81,9 +81,6 @@ func (q *Queue) openSharedFeed(
 // subscribe returns the feed, or closes it.
 func (f *feed) subscribe(ctx context.Context, group uint32, s feedSettings) (*feed, error) {
 	f.capacity, f.confirmed, f.arrived = s.creditMax, make(chan struct{}), make(chan struct{}, 1)
-	if s.isPool && !f.conn.greeting.HasIdentity() {
-		s.lease = oldPoolLease
-	}
 	fields := wire.NewBody(f.queueID).U32(group).U32(uint32(s.credit)).U32(f.creditBytes()).
 		U32(0).U32(millis32(s.lease)).Zeros(12)
 	f.alive = time.Now()

@@ -12,9 +12,8 @@ import (
 // errWithdrawn says that a put had no effect, and has to be sent again for its remaining callers.
 var errWithdrawn = errors.New("the put was withdrawn")
 
-// holding has the puts to a queue with [FullHold]. An old server drops a held put only when its
-// connection ends. So each part of the queue has a connection of its own, which is ended when a
-// caller leaves. The puts of the other callers are then sent again.
+// holding has the puts to a queue with [FullHold]. Each part of the queue has a connection of its
+// own, which is ended when a caller leaves. The puts of the other callers are then sent again.
 type holding struct {
 	// turns has a slot for each put in flight.
 	turns chan struct{}

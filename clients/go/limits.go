@@ -76,10 +76,7 @@ const (
 	// The client remembers as many queues as the Rust client does, in about 26 MB.
 	queueHandlesMax = 65_536
 	// How many declared queues are passed over in search of another handle to forget.
-	sparedHandlesMax  = 16
-	uptimeRequestsMax = 8
-	// How many other queues are asked whether they have survived, without the server's uptime.
-	witnessesMax     = 8
+	sparedHandlesMax = 16
 	restoresInFlight = 32
 	// The time that other clients get after a restart. It has two of their longest pauses.
 	restoreGrace = 2 * pauseMax
@@ -146,9 +143,8 @@ const (
 	// A delivery reports this lease if its jobs continue their sessions in this pool.
 	continuingLease = 43_199 * time.Second
 	// This lease time tells the server that a subscription is that of a pool whose jobs share a
-	// process, and which shows that it is alive. A server before version 6 knows only the second.
+	// process, and which shows that it is alive.
 	poolLease      = 43_199_997 * time.Millisecond
-	oldPoolLease   = 43_199_999 * time.Millisecond
 	poolRenewEvery = time.Hour
 	// How often a pool shows that, and after how long a pause the server may have given it up.
 	showLifeEvery = time.Second

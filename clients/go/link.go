@@ -41,25 +41,19 @@ type link struct {
 
 func newView(number uint64, entry *conn) *view {
 	g := entry.greeting
-	v := &view{number: number, entry: entry, links: make([]link, len(g.Shards))}
+	v := &view{number: number, entry: entry, links: make([]link, len(g.ShardHosts))}
 	v.at, v.restored = time.Now(), make(chan struct{})
-	// An older host of a cluster does not say whether it only passes the connection on.
-	if g.Cluster == 0 || g.HasIdentity() {
-		v.links[g.Shard].conn.Store(entry)
-		v.links[g.Shard].isDirect.Store(!g.IsPassedOn())
-	}
+	v.links[g.Shard].conn.Store(entry)
+	v.links[g.Shard].isDirect.Store(!g.IsPassedOn())
 	return v
 }
 
 // addressesOf returns the addresses that may lead to a shard, the best one first.
 func (v *view) addressesOf(shard int) []string {
 	g := v.entry.greeting
-	addresses := []string{g.Shards[shard]}
-	if g.HasIdentity() {
-		addresses = []string{g.ShardHosts[shard], v.entry.address}
-		if !g.IsPassedOn() && g.ShardHosts[shard] == g.ShardHosts[g.Shard] {
-			slices.Reverse(addresses)
-		}
+	addresses := []string{g.ShardHosts[shard], v.entry.address}
+	if !g.IsPassedOn() && g.ShardHosts[shard] == g.ShardHosts[g.Shard] {
+		slices.Reverse(addresses)
 	}
 	return slices.DeleteFunc(slices.Compact(addresses), func(it string) bool { return it == "" })
 }
@@ -169,9 +163,6 @@ func (c *Client) dialShard(ctx context.Context, v *view, address string, to targ
 func (c *Client) dialFurther(
 	ctx context.Context, first *wire.Greeting, address string, to target,
 ) (*conn, error) {
-	if !first.HasIdentity() {
-		to = anyShard
-	}
 	conn, err := dial(ctx, c.config, address, to)
 	if err == nil && !first.Trusts(conn.greeting) {
 		conn.close(errReplaced)

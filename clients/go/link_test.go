@@ -108,7 +108,7 @@ func awaitNoHandoffs(ctx context.Context, t *testing.T, client *ringway.Client) 
 	})
 }
 
-var onePort = []string{"--shards", "4", "--shard-ports", "none"}
+var onePort = []string{"--shards", "4"}
 
 func TestOnePortReachesEachShard(t *testing.T) {
 	t.Run("directly", func(t *testing.T) {
@@ -155,13 +155,6 @@ func leaderAndFollower(
 ) (leader, follower *servertest.Server) {
 	leader = leaderOf(ctx, t, hosts)
 	return leader, hosts[(slices.Index(hosts, leader)+1)%len(hosts)]
-}
-
-func TestAnOlderServerIsReachedThroughThePortsOfItsShards(t *testing.T) {
-	ctx := begin(t)
-	var network network
-	network.older.Store(true)
-	awaitNoHandoffs(ctx, t, connect(t, serve(t, "--shards", "4").Address, network.option()))
 }
 
 // newDecoy returns a server that would accept the requests for another one.
@@ -407,23 +400,18 @@ func TestTheFirstRequestWaitsBehindAProxyWhileTheServerIsAway(t *testing.T) {
 }
 
 func TestWhichFurtherGreetingsAreTrusted(t *testing.T) {
-	greeting := func(version int, cluster, start uint64) *wire.Greeting {
-		return &wire.Greeting{Version: version, Cluster: cluster, Server: wire.Server{Start: start}}
+	greeting := func(cluster, start uint64) *wire.Greeting {
+		return &wire.Greeting{Cluster: cluster, Server: wire.Server{Start: start}}
 	}
 	for name, it := range map[string]struct {
 		first, further *wire.Greeting
 		trusted        bool
 	}{
-		"the same start":         {greeting(6, 0, 1), greeting(6, 0, 1), true},
-		"another start":          {greeting(6, 0, 1), greeting(6, 0, 2), false},
-		"an older server":        {greeting(6, 0, 1), greeting(5, 0, 0), false},
-		"a newer server":         {greeting(5, 0, 0), greeting(6, 0, 1), false},
-		"no identities":          {greeting(5, 0, 0), greeting(5, 0, 0), true},
-		"another host":           {greeting(6, 7, 1), greeting(6, 7, 2), true},
-		"an older host":          {greeting(6, 7, 1), greeting(5, 7, 0), false},
-		"a newer host":           {greeting(5, 7, 0), greeting(6, 7, 1), true},
-		"another cluster":        {greeting(6, 7, 1), greeting(6, 8, 1), false},
-		"a server of no cluster": {greeting(6, 7, 1), greeting(6, 0, 1), false},
+		"the same start":         {greeting(0, 1), greeting(0, 1), true},
+		"another start":          {greeting(0, 1), greeting(0, 2), false},
+		"another host":           {greeting(7, 1), greeting(7, 2), true},
+		"another cluster":        {greeting(7, 1), greeting(8, 1), false},
+		"a server of no cluster": {greeting(7, 1), greeting(0, 1), false},
 	} {
 		equal(t, fmt.Sprint(name, it.first.Trusts(it.further)), fmt.Sprint(name, it.trusted))
 	}

@@ -12,7 +12,6 @@ import (
 	"os"
 	"reflect"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -274,17 +273,14 @@ type network struct {
 	// down refuses new connections, and refused counts them.
 	down    atomic.Bool
 	refused atomic.Int64
-	// older makes the server answer in version 5.
-	older atomic.Bool
 	// only is the one address that can be reached, unless it is empty.
 	only string
 }
 
 type socket struct {
 	net.Conn
-	deaf  atomic.Bool
-	mute  atomic.Bool
-	older bool
+	deaf atomic.Bool
+	mute atomic.Bool
 	// stalled delays all writes while it is locked.
 	stalled sync.Mutex
 	written atomic.Int64
@@ -305,7 +301,7 @@ func (n *network) option() ringway.Option {
 			conn.Close()
 			return nil, errors.New("the network is down")
 		}
-		n.sockets = append(n.sockets, &socket{Conn: conn, older: n.older.Load()})
+		n.sockets = append(n.sockets, &socket{Conn: conn})
 		return n.sockets[len(n.sockets)-1], nil
 	})
 }
@@ -350,10 +346,7 @@ func (s *socket) Read(into []byte) (int, error) {
 func (s *socket) Write(bytes []byte) (int, error) {
 	s.stalled.Lock()
 	defer s.stalled.Unlock()
-	if s.written.Add(int64(len(bytes))) == int64(len(bytes)) && s.older {
-		bytes = slices.Clone(bytes)
-		bytes[wire.HeaderBytes+6] = 5 // version_max of the greeting
-	}
+	s.written.Add(int64(len(bytes)))
 	for rest := bytes; len(rest) >= wire.HeaderBytes; { // the client writes whole frames
 		s.requests[rest[4]].Add(1)
 		rest = rest[min(wire.HeaderBytes+int(binary.LittleEndian.Uint32(rest)), len(rest)):]

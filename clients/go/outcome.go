@@ -162,7 +162,6 @@ func (d *Delivery) finish(ctx context.Context, index int, o outcome) (verdicts, 
 		var passed string
 		answer.isRepeat, err = d.control(ctx, "refuse", object{"index": index}, &passed)
 		switch {
-		case refusedWith(err, ErrUnsupported, ErrInvalidOption): // an older server lets it fail
 		case err != nil:
 			return answer, err
 		case passed == "returned":

@@ -1,6 +1,7 @@
 package ringway_test
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,7 +14,7 @@ import (
 
 // blocks returns the blocks of code in a language that docs/go.md has.
 func blocks(t *testing.T, language string) (code []string) {
-	page := string(must(os.ReadFile("../../docs/go.md"))(t))
+	page := string(must(os.ReadFile(cmp.Or(os.Getenv("MANUAL"), "../..") + "/docs/go.md"))(t))
 	block := regexp.MustCompile("(?s)```" + language + "\n(.*?)```")
 	for _, it := range block.FindAllStringSubmatch(page, -1) {
 		code = append(code, it[1])

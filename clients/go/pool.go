@@ -408,9 +408,6 @@ func (p *pool) watchCancellations() {
 			return struct{}{}, p.followCancellations(found.id)
 		})
 		p.logger.Debug("ringway: the pool cannot ask for cancelled jobs", "error", err)
-		if refusedWith(err, ErrUnsupported) {
-			sleep(p.alive, sleepMax)
-		}
 		sleep(p.alive, pauseMax)
 	}
 }

@@ -347,9 +347,6 @@ func (r *run) begin(late bool) bool {
 		return p.taking.Err() == nil
 	}
 	answer, err := r.announce(p.taking, held, object{"late": late})
-	if refusedWith(err, ErrUnsupported) {
-		return true // a cluster with older hosts counts each delivery as an attempt
-	}
 	if err != nil {
 		p.logger.Debug("ringway: a job cannot begin", "sequence", r.id.sequence, "error", err)
 		sleep(p.taking, pauseMax) // it would come back at once

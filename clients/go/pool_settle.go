@@ -199,9 +199,6 @@ func (r *run) noteLocked(held *lease, isSettled bool, err error) (ended bool) {
 	case r.outcome.kind == outcomeDone && refusedWith(err, ErrTooLarge, ErrForbidden, ErrConflict):
 		r.outcome = newOutcome(nil, Reject(fmt.Errorf("the result cannot be stored: %w", err)))
 		return false
-	case r.outcome.kind == outcomePostponed && refusedWith(err, ErrUnsupported):
-		r.outcome.kind = outcomeFailed // a cluster with older hosts can only retry the job
-		return false
 	default:
 		r.stage = stageHeld
 		signal(p.changed)

@@ -52,8 +52,6 @@ type foundQueue struct {
 	at   time.Time
 	// dataset is that of the view: see [wire.Greeting.Dataset].
 	dataset uint64
-	// firstView is the first view in which the queue had this id.
-	firstView uint64
 	// producers has one for each part if the queue has deduplication.
 	producers []*producer
 	// groups has the numbers of groups by their names.
@@ -210,10 +208,9 @@ func (q *Queue) describe(ctx context.Context, id uint64) (*foundQueue, error) {
 	if found.Description, err = wire.ParseDescription(body); err != nil {
 		return nil, err
 	}
-	found.firstView = found.view
 	if before := q.found.Load(); before != nil && before.id == id && before.Parts == found.Parts {
 		found.producers, found.groups = before.producers, before.groups
-		found.holding, found.firstView = before.holding, before.firstView
+		found.holding = before.holding
 	}
 	if !found.Holds {
 		found.holding = nil

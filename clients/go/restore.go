@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"ringway/internal/wire"
 )
@@ -37,13 +36,8 @@ func (q *Queue) reopen(ctx context.Context, gone *foundQueue, needed bool) (uint
 	if missing != nil && !refusedWith(missing, ErrNoSuchQueue) || id == gone.id {
 		return id, missing
 	}
-	saved, lost := q.savedRecipe(), false
-	if saved.deleted != gone.id {
-		var err error
-		if lost, err = q.client.hasRestartedSince(ctx, gone); err != nil {
-			return 0, err
-		}
-	}
+	saved := q.savedRecipe()
+	lost := saved.deleted != gone.id && q.client.hasRestartedSince(gone)
 	if lost {
 		q.client.noteRestart()
 		// The server would drop the result of a call that is put before its reply queue is back.
@@ -72,60 +66,9 @@ func (q *Queue) reopen(ctx context.Context, gone *foundQueue, needed bool) (uint
 
 // hasRestartedSince returns true if a description comes from another server, or from before a
 // restart that has lost the queues. It returns false if that queue was deleted instead.
-func (c *Client) hasRestartedSince(ctx context.Context, found *foundQueue) (bool, error) {
+func (c *Client) hasRestartedSince(found *foundQueue) bool {
 	view, dataset := c.latestView()
-	if found.view == view {
-		return false, nil
-	}
-	if found.dataset != 0 && dataset != 0 {
-		return found.dataset != dataset, nil
-	}
-	return c.isYoungerThan(ctx, found)
-}
-
-// isYoungerThan compares the age of the server's queues with that of a description. A server before
-// version 6 gives no better sign of a restart.
-func (c *Client) isYoungerThan(ctx context.Context, found *foundQueue) (bool, error) {
-	const uptimeColumn, dataAgeColumn = 25, 30
-	// The answer is uncertain by the time of its round trip, so a close case is asked again.
-	for range uptimeRequestsMax {
-		least := time.Since(found.at)
-		body, err := c.do(ctx, &request{kind: wire.Stat, body: wire.NewBody(0)})
-		if refusedWith(err, ErrForbidden) {
-			return !c.hasWitness(ctx, found), ctx.Err()
-		}
-		if err != nil {
-			return false, err
-		}
-		var column [dataAgeColumn + 1]uint64
-		r := wire.NewReader(body)
-		r.Bytes(8)
-		for i := range column {
-			column[i] = r.U64()
-		}
-		age := time.Duration(max(column[uptimeColumn], column[dataAgeColumn])) * time.Millisecond
-		if r.Err() != nil || age < least || age >= time.Since(found.at) {
-			return age < least, r.Err()
-		}
-	}
-	return true, nil
-}
-
-// hasWitness returns true if a queue still exists that was there together with a missing one. This
-// excludes a restart for a user who may not see the uptime of the server.
-func (c *Client) hasWitness(ctx context.Context, missing *foundQueue) bool {
-	var ids []uint64
-	c.mu.Lock()
-	for _, q := range c.queues {
-		found := q.found.Load()
-		if found != nil && found.id != missing.id && found.firstView <= missing.view {
-			if ids = append(ids, found.id); len(ids) == witnessesMax {
-				break
-			}
-		}
-	}
-	c.mu.Unlock()
-	return slices.ContainsFunc(ids, func(id uint64) bool { return c.checkExists(ctx, id) == nil })
+	return found.view != view && found.dataset != dataset
 }
 
 // restore follows a recipe. The id is that of the queue which has the name now, or 0. It logs the

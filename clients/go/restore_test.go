@@ -322,10 +322,9 @@ func TestADeletedQueueStaysDeletedAfterARestartWithItsData(t *testing.T) {
 	is(t, errorOf(q.Stats(ctx)), ringway.ErrNoSuchQueue)
 }
 
-func TestAUserWithoutTheUptimeDoesNotRestoreADeletedQueue(t *testing.T) {
+func TestAUserDoesNotRestoreADeletedQueue(t *testing.T) {
 	ctx := begin(t)
 	var network network
-	network.older.Store(true) // a later server identifies itself
 	folder := t.TempDir()
 	users := filepath.Join(folder, "users.toml")
 	token := ringway.WithToken(command(t, folder,

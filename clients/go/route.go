@@ -112,7 +112,7 @@ func (c *Client) connect(attempt *connecting, known *wire.Greeting) {
 	}
 	c.config.logger.Info("ringway: connected again", "address", entry.address)
 	before, now := known.Dataset(), entry.greeting.Dataset()
-	if before != 0 && now != 0 && before != now {
+	if before != now {
 		c.config.logger.Warn("ringway: another server answers, or the server has restarted "+
 			"without its data", "address", entry.address)
 	}

@@ -52,7 +52,6 @@ func (q *Queue) SetSchedule(ctx context.Context, s Schedule) (*ScheduleInfo, err
 	rule := withoutEmpty(object{"zone": s.Zone, "tenant": s.Tenant})
 	rule["name"], rule["cron"] = s.Name, s.Cron
 	rule["overlap"], rule["skip_missed"] = s.Overlap, s.SkipMissed
-	// Earlier servers refuse these fields, also if they are empty.
 	if s.Priority != nil {
 		rule["priority"] = *s.Priority
 	}

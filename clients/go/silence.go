@@ -29,33 +29,19 @@ type watched struct {
 	spare *spare
 }
 
-// host is the far end of connections that fall silent together.
-type host struct {
-	server wire.Server
-	// address stands in for the identity before version 6.
-	address string
-}
-
-func (c *conn) host() host {
-	if c.greeting.HasIdentity() {
-		return host{server: c.greeting.Server}
-	}
-	return host{address: c.address}
-}
-
 // watch notices servers that are gone although their connections are open. It also closes the
 // connections of earlier views when their requests are answered.
 func (c *Client) watch() {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	probing := map[host]chan struct{}{}
+	probing := map[wire.Server]chan struct{}{}
 	for {
 		select {
 		case <-ticker.C:
 		case <-c.ctx.Done():
 			return
 		}
-		maps.DeleteFunc(probing, func(_ host, done chan struct{}) bool { return isClosed(done) })
+		maps.DeleteFunc(probing, func(_ wire.Server, done chan struct{}) bool { return isClosed(done) })
 		for conn, state := range c.connections() {
 			if state.idleTicks++; conn.received.Load() != state.received {
 				state.idleTicks = 0
@@ -64,9 +50,9 @@ func (c *Client) watch() {
 				conn.endsWhenIdle.Load() && state.idleTicks >= heldIdleTicks {
 				conn.closeIfIdle(errReplaced)
 			}
-			if c.isLate(conn, state) && probing[conn.host()] == nil {
+			if c.isLate(conn, state) && probing[conn.greeting.Server] == nil {
 				done, received := make(chan struct{}), state.received
-				probing[conn.host()] = done
+				probing[conn.greeting.Server] = done
 				c.spawn(func() {
 					defer close(done)
 					c.probe(conn, received)
@@ -113,7 +99,7 @@ func (c *Client) probe(silent *conn, received uint64) {
 	ownGreets, otherGreets, moved, ticks, greetings := false, false, false, 0, 1
 	// The address may stand for all hosts, and a greeting may hang at a silent one.
 	greetAgain := func() {
-		if silent.greeting.HasIdentity() && !ownGreets && greetings < balancedGreetsMax {
+		if !ownGreets && greetings < balancedGreetsMax {
 			greetings++
 			c.greet(ctx, silent.address, false, outcomes)
 		}
@@ -132,8 +118,7 @@ func (c *Client) probe(silent *conn, received uint64) {
 			if g := outcome.conn.greeting; g.Cluster == silent.greeting.Cluster {
 				own := silent.hasHostOf(outcome.conn)
 				ownGreets, otherGreets = ownGreets || own, otherGreets || !own
-				moved = !g.HasShardsOf(silent.greeting) &&
-					!(ownGreets && silent.greeting.HasIdentity())
+				moved = !g.HasShardsOf(silent.greeting) && !ownGreets
 			}
 			if outcome.address == silent.address {
 				greetAgain()
@@ -148,10 +133,7 @@ func (c *Client) probe(silent *conn, received uint64) {
 }
 
 func (c *conn) hasHostOf(other *conn) bool {
-	if c.greeting.HasIdentity() {
-		return c.greeting.Server == other.greeting.Server
-	}
-	return c.address == other.address
+	return c.greeting.Server == other.greeting.Server
 }
 
 // leave ends all connections to the host of a silent one, and the view if it uses that host.

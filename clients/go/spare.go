@@ -10,7 +10,7 @@ import (
 var errNoSlot = errors.New("the connection has too many requests that wait")
 
 // spare is a further connection to the same address. The requests that wait in the server could
-// otherwise block those for other queues. An old server also keeps the abandoned ones.
+// otherwise block those for other queues.
 type spare struct {
 	// conn is nil after a failure. It is valid when dialed is closed.
 	conn   *conn

@@ -64,7 +64,7 @@ func TestWithdrawingHeldPutsStoresTheOtherOnesOnce(t *testing.T) {
 	folder, server := t.TempDir(), newServer(t)
 	file := func(name string) string { return filepath.Join(folder, name+".pem") }
 	command(t, folder, "cert", "dev", folder, "--name", server.Host)
-	check(t, server.Start("--shards", "2", "--shard-ports", "none",
+	check(t, server.Start("--shards", "2",
 		"--cert", file("server"), "--key", file("server-key")))
 	client := connect(t, server.Address, ringway.WithCA(file("ca")))
 	withdrawMany(ctx, t, must(client.Declare(ctx, newName(), holding(4)...))(t))

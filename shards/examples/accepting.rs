@@ -29,11 +29,10 @@ fn main() -> Outcome<()> {
             spread(listeners, connections)?;
         }
     }
-    println!("\n| shards | connect storm | accepts per second, median of {STORMS} (all) |");
-    println!("|---|---|---|");
+    println!("\n| shards | accepts per second, median of {STORMS} (all) |");
+    println!("|---|---|");
     for shards in [1, 2, 4] {
-        storm(shards, "one address, dealt", |plane| vec![plane.address()])?;
-        storm(shards, "shards' own addresses in turn", |plane| plane.shard_addresses().to_vec())?;
+        storm(shards)?;
     }
     Ok(())
 }
@@ -85,12 +84,8 @@ fn reuse_port(listeners: usize, connections: usize) -> Outcome<(usize, usize)> {
 
 /// The same of a plane's shards.
 fn dealt(shards: usize, connections: usize) -> Outcome<(usize, usize)> {
-    let plane = Plane::start(PlaneConfig {
-        shards,
-        shard_listen: None,
-        greeting_ms: 60_000,
-        ..PlaneConfig::default()
-    })?;
+    let plane =
+        Plane::start(PlaneConfig { shards, greeting_ms: 60_000, ..PlaneConfig::default() })?;
     let _clients = (0..connections)
         .map(|_| TcpStream::connect(plane.address()))
         .collect::<Result<Vec<_>, _>>()?;
@@ -107,16 +102,15 @@ fn bounds(counts: Vec<usize>) -> Outcome<(usize, usize)> {
 }
 
 /// Connects and closes, from one thread, until the plane has accepted all of them.
-fn storm(shards: usize, name: &str, addresses: impl Fn(&Plane) -> Vec<SocketAddr>) -> Outcome<()> {
+fn storm(shards: usize) -> Outcome<()> {
     let plane = Plane::start(PlaneConfig { shards, ..PlaneConfig::default() })?;
-    let addresses = addresses(&plane);
     let accepted =
         || plane.stats().iter().map(|stats| stats.connections_accepted.get()).sum::<u64>();
     let mut rates = Vec::new();
     for _ in 0..STORMS {
         let (before, began) = (accepted(), Instant::now());
-        for address in addresses.iter().cycle().take(STORM as usize) {
-            TcpStream::connect(address)?;
+        for _ in 0..STORM {
+            TcpStream::connect(plane.address())?;
         }
         while accepted() - before < STORM {
             std::thread::yield_now();
@@ -125,6 +119,6 @@ fn storm(shards: usize, name: &str, addresses: impl Fn(&Plane) -> Vec<SocketAddr
     }
     let in_order = rates.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
     rates.sort_unstable();
-    println!("| {shards} | {name} | {} ({in_order}) |", rates[STORMS / 2]);
+    println!("| {shards} | {} ({in_order}) |", rates[STORMS / 2]);
     Ok(())
 }

@@ -37,9 +37,6 @@ use crate::machine::doorbell::Doorbell;
 
 pub use self::shard_end::{Command, LaneEnd, Lanes};
 
-#[doc(hidden)]
-pub use crate::old_paths::lane::*;
-
 /// Bytes of a record that travels in the ring itself: enough for a payload of 100 bytes, while a
 /// request fits into two cache lines.
 pub const SHORT_RECORD_BYTES: usize = 108;

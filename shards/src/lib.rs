@@ -13,7 +13,6 @@ pub mod gateway;
 pub mod lane;
 pub mod limits;
 pub mod machine;
-mod old_paths;
 pub mod origin;
 pub mod path;
 pub mod plane;

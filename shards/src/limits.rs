@@ -5,9 +5,6 @@ use ringway_protocol::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX, SHARDS_MAX};
 
 pub use ringway_queue::limits::*;
 
-#[doc(hidden)]
-pub use crate::old_paths::limits::*;
-
 /// Entries of a shard's submission queue. A turn that needs more has to submit early.
 pub const SUBMISSION_ENTRIES: u32 = 1024;
 /// Entries of a shard's completion queue. One submission can cause several completions.

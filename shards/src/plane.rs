@@ -12,6 +12,7 @@ mod waiting;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::iter::{once, repeat_with};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -81,7 +82,6 @@ pub struct Plane {
     shards: Vec<ShardHandle>,
     stats: Arc<[ShardStats]>,
     address: SocketAddr,
-    shard_addresses: Vec<SocketAddr>,
     gateway_ports: GatewayPorts,
     partitions: Partitions,
     /// The CPUs to which the shards are pinned, in turn.
@@ -115,11 +115,6 @@ impl Plane {
     /// Returns the address that all shards of the plane share.
     pub fn address(&self) -> SocketAddr {
         self.address
-    }
-
-    /// The addresses of the shards' own ports, by shard; empty if they have none.
-    pub fn shard_addresses(&self) -> &[SocketAddr] {
-        &self.shard_addresses
     }
 
     /// Returns the ports on which the gateway serves.
@@ -364,17 +359,15 @@ impl Starting {
             [] => affinity::order_for_shards(&affinity::allowed_cpus()?),
             cpus => cpus.to_vec(),
         };
-        let gateway_ports = match ports.shared.get(1) {
+        let gateway_ports = match ports.listeners.get(1) {
             Some(gateway) => GatewayPorts::Own(gateway.address()),
             None => config.gateway_ports,
         };
-        let shard_addresses: Vec<_> = ports.own.iter().map(Listener::address).collect();
         let (users, quotas) = users_of(config).map_err(|why| StartError::Config(why.sentence))?;
         let reception = Reception {
             token: config.token.clone(),
             users: users.table(),
             audit: config.audit.clone(),
-            addresses: ports.advertised(config),
             start: RandomState::new().hash_one(config.first_id_number).max(1),
             heartbeat_ms: config.heartbeat_ms as u32,
             connection_puts_max: config.connection_puts_max,
@@ -383,8 +376,7 @@ impl Starting {
         let plane = Plane {
             shards: Vec::new(),
             stats: (0..config.shards).map(|_| ShardStats::default()).collect(),
-            address: ports.shared[0].address(),
-            shard_addresses,
+            address: ports.listeners[0].address(),
             gateway_ports,
             partitions: config.partitions(),
             cpus,
@@ -404,9 +396,7 @@ impl Starting {
     ) -> Result<(), StartError> {
         let doorbells: Vec<_> =
             (0..config.shards).map(|_| Doorbell::new().map(Arc::new)).collect::<Result<_, _>>()?;
-        let mut listeners: Vec<Vec<Listener>> = (0..config.shards).map(|_| Vec::new()).collect();
-        ports.own.into_iter().zip(&mut listeners).for_each(|(own, listeners)| listeners.push(own));
-        listeners[0].extend(ports.shared);
+        let listeners = once(ports.listeners).chain(repeat_with(Vec::new));
         let fit = Fit::here(config.shards, &config.linux);
         let mut tries_glommio = driver::choice().driver == Driver::IoUring && fit.has_glommio;
         let spin_ns = if self.plane.shares_cpus() { 0 } else { config.spin_ns };
@@ -484,11 +474,9 @@ impl Starting {
 /// The listeners of a plane.
 #[derive(Debug)]
 pub struct Ports {
-    /// Their connections are distributed over the shards: the plane's own, then that of the gateway
-    /// if it has one.
-    pub shared: Vec<Listener>,
-    /// One for each shard, or none.
-    pub own: Vec<Listener>,
+    /// The plane's own, then that of the gateway if it has one. Shard 0 distributes their
+    /// connections over all shards.
+    pub listeners: Vec<Listener>,
 }
 
 impl Ports {
@@ -506,26 +494,14 @@ impl Ports {
             Listener::bind(address, heartbeat)
                 .map_err(|source| StartError::Bind { address, source })
         };
-        let mut shared = vec![bind(config.listen)?];
+        let mut listeners = vec![bind(config.listen)?];
         if let GatewayPorts::Own(address) = config.gateway_ports {
-            shared.push(bind(address)?);
+            listeners.push(bind(address)?);
         }
-        let Some(first) = config.shard_listen else { return Ok(Self { shared, own: Vec::new() }) };
-        let own = (0..config.shards).map(|shard| {
-            let mut address = first;
-            if first.port() != 0 {
-                let port = usize::from(first.port()) + shard;
-                let port = u16::try_from(port)
-                    .map_err(|_| StartError::Config("the shards' ports run past 65535"))?;
-                address.set_port(port);
-            }
-            bind(address)
-        });
-        Ok(Self { shared, own: own.collect::<Result<_, _>>()? })
+        Ok(Self { listeners })
     }
 
     /// Lets connections wait while the data directory is read, and `gateway` answer health checks.
-    /// The listeners are in the order of `shared` and then `own`.
     ///
     /// # Errors
     /// If the system has no descriptor or thread left.
@@ -537,18 +513,7 @@ impl Ports {
     ) -> io::Result<Waiting> {
         let gateway = gateway.filter(|_| config.gateway_ports != GatewayPorts::None);
         let health = (gateway, config.certificates.as_ref());
-        Waiting::begin(self.shared.iter().chain(&self.own), health, progress)
-    }
-
-    /// Returns the shards' addresses that clients should use; empty texts if the shards have none.
-    pub fn advertised(&self, config: &PlaneConfig) -> Vec<String> {
-        let text = |address: SocketAddr| match &config.advertise {
-            Some(host) => format!("{host}:{}", address.port()),
-            None => address.to_string(),
-        };
-        let mut texts: Vec<_> = self.own.iter().map(Listener::address).map(text).collect();
-        texts.resize(config.shards, String::new());
-        texts
+        Waiting::begin(self.listeners.iter(), health, progress)
     }
 
     /// Returns other handles of the same sockets.
@@ -556,10 +521,7 @@ impl Ports {
     /// # Errors
     /// If the process has no descriptor left.
     pub fn duplicate(&self) -> io::Result<Self> {
-        let all = |listeners: &[Listener]| -> io::Result<Vec<Listener>> {
-            listeners.iter().map(Listener::duplicate).collect()
-        };
-        Ok(Self { shared: all(&self.shared)?, own: all(&self.own)? })
+        Ok(Self { listeners: Result::from_iter(self.listeners.iter().map(Listener::duplicate))? })
     }
 }
 
@@ -572,7 +534,7 @@ pub enum StartError {
     /// An address cannot be listened on.
     #[error(
         "cannot listen on {address}: {source}; is another server using it? change the flag that \
-         sets it: --listen, --shard-ports, --http-listen or --cluster-listen"
+         sets it: --listen, --http-listen or --cluster-listen"
     )]
     Bind {
         /// The address.

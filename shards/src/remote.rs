@@ -59,8 +59,8 @@ const UNKNOWN: Rejection = Rejection::malformed("a message of the other host is 
 /// The hosts of a plane. All of them have to get the same list.
 #[derive(Debug)]
 pub struct Hosts {
-    /// For each host, the address of each of its shards for clients.
-    pub addresses: Vec<Vec<String>>,
+    /// For each host, the number of its shards.
+    pub shards: Vec<usize>,
     /// The index of this host.
     pub here: usize,
     /// For each host, the waker that is called when its [`Outlet`] has bytes to send.
@@ -80,7 +80,6 @@ pub struct Remote {
 /// The settings that a shard gets when it joins a plane of several hosts.
 pub struct Place<S> {
     pub(crate) partitions: Partitions,
-    pub(crate) addresses: Vec<String>,
     pub(crate) handoffs: Handoffs<S>,
     pub(crate) stats: Arc<[ShardStats]>,
 }
@@ -108,7 +107,7 @@ pub(crate) fn connect(
     partitions: Partitions,
     (doorbells, users): (&[Arc<Doorbell>], &Arc<Mutex<Registry>>),
 ) -> (Vec<Place<LinuxSocket>>, Vec<Remote>) {
-    let counts: Vec<_> = hosts.addresses.iter().map(Vec::len).collect();
+    let counts = &hosts.shards;
     let shards_of = |host| counts[..host].iter().sum()..counts[..=host].iter().sum();
     let stats: Arc<[_]> = (0..partitions.shards()).map(|_| ShardStats::default()).collect();
     let (mut handoffs, mut remotes) = (Handoffs::connect(doorbells.len()), Vec::new());
@@ -132,13 +131,7 @@ pub(crate) fn connect(
         let inlet = Inlet::new(ends, (arriving, doorbells.to_vec()), spare);
         remotes.push(Remote { host, outlet, inlet });
     }
-    let addresses = hosts.addresses.concat();
-    let place = |handoffs| Place {
-        partitions,
-        addresses: addresses.clone(),
-        handoffs,
-        stats: stats.clone(),
-    };
+    let place = |handoffs| Place { partitions, handoffs, stats: stats.clone() };
     (handoffs.into_iter().map(place).collect(), remotes)
 }
 

@@ -187,11 +187,10 @@ fn carry_out(server: &Server, verb: &Verb) -> Result<ClusterStatus, Failure> {
         Verb::MayStop { member } => may_stop(server.status()?, member),
         Verb::Init => wait(server, server.change("init", &json!({}))?, has_leader),
         Verb::Recover { accept_data_loss, without_lost_groups } => {
-            let mut request = json!({ "accept_data_loss": accept_data_loss });
-            // Earlier versions refuse fields that they do not know.
-            if *without_lost_groups {
-                request["without_lost_groups"] = json!(true);
-            }
+            let request = json!({
+                "accept_data_loss": accept_data_loss,
+                "without_lost_groups": without_lost_groups,
+            });
             let serves = |it: &ClusterStatus| has_leader(it) && (it.groups == 0 || are_led(it));
             let status = wait(server, server.change("recover", &request)?, serves)?;
             if *without_lost_groups {

@@ -7,7 +7,6 @@ use ringway_shards::gateway::GatewayPorts;
 
 use crate::failure::Failure;
 use crate::settings::Settings;
-use crate::units::ShardPorts;
 
 /// Finds the address of a setting. One that other hosts reach needs TLS and a token, or that the
 /// operator accepts the risk.
@@ -64,27 +63,6 @@ pub fn gateway_ports(settings: &Settings) -> Result<GatewayPorts, Failure> {
             "leave one of them out",
         )),
     }
-}
-
-pub fn shard_listen(listen: SocketAddr, ports: ShardPorts) -> Result<Option<SocketAddr>, Failure> {
-    let port = match (ports, listen.port()) {
-        (ShardPorts::None, _) => return Ok(None),
-        (ShardPorts::From(port), plane) if port != 0 && port == plane => {
-            return Err(Failure::usage(
-                format!("shard_ports: {port} is the port of the server"),
-                "choose another one, 0 for any, next or none",
-            ));
-        }
-        (ShardPorts::From(port), _) => port,
-        (ShardPorts::Next, 0) => 0,
-        (ShardPorts::Next, plane) => plane.checked_add(1).ok_or_else(|| {
-            Failure::usage(
-                "shard_ports: there is no port after 65535",
-                "listen on a smaller port, or give --shard-ports 0",
-            )
-        })?,
-    };
-    Ok(Some(SocketAddr::new(listen.ip(), port)))
 }
 
 /// Reads the names under which browsers are served: separated by commas or spaces.

@@ -94,7 +94,7 @@ mod tests {
             ("http = 'off'", "http = false"),
             ("cpus = [0, 2]", "cpus = '0,2'"),
             ("quota = ['a=1,1MiB', 'b=2,0']", "quota = 'a=1,1MiB b=2,0'"),
-            ("Shard-Ports = 'None'", "shard_ports = 'none'"),
+            ("Pin-Shards = 'No'", "pin_shards = false"),
             ("shards = 'AUTO'\r\n", "shards = 'auto'"),
             ("memory = 268435456", "memory = '256MiB'"),
             ("drain = '10 Sec'", "drain = '10s'"),

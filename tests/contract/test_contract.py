@@ -42,7 +42,7 @@ class Stage:
 
     def __init__(self, folder: Path, worker: str, producer: str, case: Step) -> None:
         self.folder, self.worker, self.producer, self.name = folder, worker, producer, "jobs"
-        flags = ["--shard-ports=none", "--spin=0s", "--heartbeat=3s", "--drain=1s"]
+        flags = ["--spin=0s", "--heartbeat=3s", "--drain=1s"]
         flags += [f"--data={folder / 'data'}"] * case.get("is_stored", False)
         self.server = Server(folder, *flags)
         self.address = self.server.address

@@ -34,16 +34,18 @@ fn check(server: &Server, is_get: bool, path: &str, room: usize) {
 
 #[test]
 fn takes_and_waits_for_jobs_end_with_their_streams() {
-    let mut server = Server::start(&["--shards=2", "--shard-ports=0"]);
+    let server = Server::start(&["--shards=2"]);
     for words in ["plain", "spread --spread=2", "jobs"] {
         let words = format!("declare --wait-max=10m {words}");
         server.queue(&Vec::from_iter(words.split(' '))).well();
     }
     server.queue(&["put", "jobs", "x", "--id=a"]).well();
-    for shard in server.client().welcome().expect("it greets").shards.clone() {
-        server.address = shard;
-        check(&server, false, "/v1/queues/plain/take?max=2", 32);
-        check(&server, false, "/v1/queues/spread/take?max=2", 32);
-        check(&server, true, "/v1/jobs/jobs?id=a", 2_048);
+    for (is_job, path, count) in [
+        (false, "/v1/queues/plain/take?max=2", 32),
+        (false, "/v1/queues/spread/take?max=2", 32),
+        (true, "/v1/jobs/jobs?id=a", 2_048),
+    ] {
+        // The shards get connections in turn.
+        (0..2).for_each(|_| check(&server, is_job, path, count));
     }
 }

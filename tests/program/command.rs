@@ -11,11 +11,7 @@ use std::time::Duration;
 use ringway_client::{Client, Options};
 use tempfile::TempDir;
 
-use waiting::{succeeds, within};
-
-// It is declared here because `tests/released` includes this file too.
-#[path = "../common/waiting.rs"]
-pub mod waiting;
+use crate::waiting::{succeeds, within};
 
 /// Longer than anything here takes on a slow and busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use ringway_client::{
@@ -11,7 +12,7 @@ use ringway_client::{
 use crate::command::Server;
 use crate::waiting::{found, until};
 
-const PAGE: &str = include_str!("../../docs/workflows.md");
+static PAGE: LazyLock<&str> = LazyLock::new(|| crate::pages::page("docs/workflows.md"));
 
 /// Runs `ringway flow` and returns what it printed, and what it said.
 fn flow(server: &Server, arguments: &[&str]) -> (bool, String, String) {

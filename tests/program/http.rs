@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 fn every_example_of_its_document_works() {
     for shards in ["1", "3"] {
         let server = Server::start(&["--shards", shards]);
-        documented::check(include_str!("../../docs/http.md"), &server, 8);
+        documented::check(crate::pages::page("docs/http.md"), &server, 8);
     }
 }
 
@@ -73,16 +73,12 @@ fn take(server: &Server, queue: &str) -> String {
 
 #[ignore = "needs curl"]
 #[test]
-fn both_versions_of_http_are_spoken_on_every_port() {
+fn both_versions_of_http_are_spoken_by_every_shard() {
     let server = Server::start(&["--shards", "2"]);
-    let client = server.client();
-    let welcome = client.welcome().expect("it greets");
-    for address in welcome.shards.iter().chain([&server.address]) {
-        for version in ["--http1.1", "--http2-prior-knowledge"] {
-            let url = format!("http://{address}/readyz");
-            let output = Command::new("curl").args(["-sS", version, &url]).output();
-            assert_eq!(said(&output.expect("curl is there")), "\"ready\"\n", "{version}");
-        }
+    for version in ["--http1.1", "--http2-prior-knowledge"].into_iter().flat_map(|it| [it; 2]) {
+        let url = format!("http://{}/readyz", server.address);
+        let output = Command::new("curl").args(["-sS", version, &url]).output();
+        assert_eq!(said(&output.expect("curl is there")), "\"ready\"\n", "{version}");
     }
 }
 
@@ -285,7 +281,8 @@ fn a_drain_serves_takes_and_tells_the_rest() {
 fn an_old_name_leads_nowhere_from_the_moment_it_is_old() {
     let server = Server::start(&["--shards", "2"]);
     let client = server.client();
-    let shards = client.welcome().expect("it greets").shards;
+    // The shards get connections in turn.
+    let shards = [&server.address; 2];
     let put = |address: &str, queue: &str| {
         let url = format!("http://{address}/v1/queues/{queue}/messages");
         let how = ["-sS", "-d", "x", "-o", "/dev/null", "-w", "%{http_code}"];

@@ -54,4 +54,5 @@ mod values;
 mod wire;
 mod work;
 
-use command::waiting;
+#[path = "../common/waiting.rs"]
+mod waiting;

@@ -29,7 +29,7 @@ pub fn becomes_direct(client: &Client) {
 
 #[test]
 fn a_client_reaches_twelve_shards_without_their_ports() {
-    let server = Server::start(&["--shards=12", "--shard-ports=none", "--spin=0s"]);
+    let server = Server::start(&["--shards=12", "--spin=0s"]);
     becomes_direct(&server.client());
 }
 
@@ -56,7 +56,7 @@ fn shortcuts_leave_half_of_the_connections_to_other_programs() {
 
 #[test]
 fn requests_behind_a_greeting_follow_it_to_its_shard() {
-    let server = Server::start(&["--shards=3", "--shard-ports=none", "--spin=0s"]);
+    let server = Server::start(&["--shards=3", "--spin=0s"]);
     // The shards get new connections in turn, so each one is asked for from each other one.
     for (wanted, version_max) in (0..4).flat_map(|it| [(it, 6); 3]).chain([(1, 5); 3]) {
         let (mut socket, mut bytes) = (TcpStream::connect(&server.address).unwrap(), Vec::new());
@@ -145,19 +145,4 @@ fn watched_proxy_to(
         }
     });
     address
-}
-
-#[test]
-fn the_advertised_address_of_a_single_server_is_not_needed() {
-    let (address, port) = (free_address(), free_address());
-    let port = port.rsplit(':').next().expect("a port");
-    let elsewhere = TcpListener::bind(format!("127.0.0.3:{port}")).expect("a free address");
-    elsewhere.set_nonblocking(true).unwrap();
-    let flags =
-        ["--shards=1", "--advertise=127.0.0.3", "--listen", &address, "--shard-ports", port];
-    let server = Server::start(&flags);
-    let options = Options { connect_timeout: Duration::from_secs(20), ..Options::default() };
-    let found = Pipeline::connect(&server.address, &options).expect("it greets");
-    Pipeline::connect_to_shard(found.server(), 0, &options).expect("through the main port");
-    assert!(elsewhere.accept().is_err(), "no client has tried it");
 }

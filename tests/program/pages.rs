@@ -12,6 +12,12 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("cargo install ", "builds for minutes what the tests have built already"),
 ];
 
+/// Returns a page of the manual. `MANUAL` can name the folder of another release.
+pub fn page(name: &str) -> &'static str {
+    let folder = std::env::var("MANUAL").unwrap_or_else(|_| env!("CARGO_MANIFEST_DIR").into());
+    std::fs::read_to_string(Path::new(&folder).join(name)).expect("the manual has it").leak()
+}
+
 /// The `sh` blocks of a page, without the commands that are not run here.
 fn script(page: &str) -> String {
     let mut script = String::new();
@@ -40,7 +46,7 @@ fn run_commands(commands: &str, address: &str) -> String {
     command.env("PATH", path).env("RINGWAY_ADDRESS", address).env("RINGWAY_LISTEN", address);
     command.env("XDG_STATE_HOME", folder.path());
     // On a busy host, a server can take longer than a second until it listens.
-    command.env("RINGWAY_SHARD_PORTS", "none").env("RINGWAY_CONNECT_TIMEOUT", "90s");
+    command.env("RINGWAY_CONNECT_TIMEOUT", "90s");
     let output = command.output().expect("a shell");
     let (printed, said) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -50,19 +56,19 @@ fn run_commands(commands: &str, address: &str) -> String {
 
 #[test]
 fn the_readme_s_commands_work_as_printed() {
-    let commands = script(include_str!("../../README.md"));
+    let commands = script(page("README.md"));
     assert_eq!(run_commands(&commands, &free_address()), "1\n2\n3\n1000\n");
 }
 
 #[test]
 fn the_first_steps_work_as_printed() {
-    let commands = script(include_str!("../../docs/getting-started.md")) + "kill %1\nwait\n";
+    let commands = script(page("docs/getting-started.md")) + "kill %1\nwait\n";
     assert_eq!(run_commands(&commands, &free_address()), "ann\n");
 }
 
 #[test]
 fn the_commands_about_settings_work_as_printed() {
-    let commands = script(include_str!("../../docs/settings.md"));
+    let commands = script(page("docs/settings.md"));
     // What the page starts is used, and ended.
     let commands = commands + "ringway queue declare jobs\nringway queue ls\nkill %1\nwait\n";
     assert_eq!(run_commands(&commands, &free_address()), "jobs\t0\t0\n");
@@ -70,7 +76,7 @@ fn the_commands_about_settings_work_as_printed() {
 
 #[test]
 fn the_commands_about_security_work_as_printed() {
-    let commands = script(include_str!("../../docs/security.md"));
+    let commands = script(page("docs/security.md"));
     let load = "ringway token create load --put load --take load --administer load >load.token\n\
         export RINGWAY_TOKEN_FILE=load.token\n\
         until ringway queue ls 2>/dev/null; do sleep 0.1; done\n\
@@ -84,8 +90,8 @@ fn the_commands_about_security_work_as_printed() {
 #[test]
 fn the_commands_about_clusters_work_as_printed() {
     // Other addresses of loopback, so that a server of the user is not in the way.
-    let page = include_str!("../../docs/cluster.md").replace("127.0.0.", "127.73.0.");
-    let (three, six) = page.split_once("### From three hosts to six").expect("it has both");
+    let text = page("docs/cluster.md").replace("127.0.0.", "127.73.0.");
+    let (three, six) = text.split_once("### From three hosts to six").expect("it has both");
     let [printed, grown] =
         [three, six].map(|part| run_commands(&format!("{}wait\n", script(part)), "127.73.0.1"));
     assert!(grown.lines().rev().take(6).all(|line| !line.contains("\t-\t")), "{grown}");
@@ -97,10 +103,10 @@ fn the_commands_about_clusters_work_as_printed() {
 #[test]
 fn the_commands_about_queues_work_as_printed() {
     let server = Server::start(&["--shards", "1"]);
-    let commands = script(include_str!("../../docs/queues.md"));
+    let commands = script(page("docs/queues.md"));
     assert!(commands.lines().count() >= 3, "the page has commands");
     run_commands(&commands, &server.address);
-    let metrics = script(include_str!("../../docs/observability.md"));
+    let metrics = script(page("docs/observability.md"));
     let local = metrics.replace("localhost:7311", &server.address);
     let local = format!("ringway queue declare jobs 2>/dev/null\n{local}");
     assert!(run_commands(&local, &server.address).contains("# TYPE ringway_queue_oldest_seconds"));

@@ -42,8 +42,7 @@ fn http_and_grpc_have_a_port_of_their_own_if_they_are_given_one() {
         let output = ask(&http, version);
         assert_eq!(String::from_utf8_lossy(&output.stdout), "\"ready\"\n200", "{output:?}");
     }
-    let shards = &client.welcome().expect("it greets").shards;
-    shards.iter().chain([&server.address]).for_each(|address| turns_http_away(address));
+    (0..2).for_each(|_| turns_http_away(&server.address));
     let error = Client::connect(&http, &Options::default()).expect_err("another protocol");
     assert!(error.to_string().contains("HTTP and gRPC alone"), "{error}");
     client.ping().expect("it is served as before");

@@ -91,19 +91,12 @@ fn a_token_is_asked_for_and_never_printed() {
 }
 
 #[test]
-fn shards_have_ports_of_their_own_unless_told_otherwise() {
-    let server = Server::start(&["--shards", "2", "--advertise", "localhost"]);
-    let client = server.client();
-    let shards = &client.welcome().unwrap().shards;
-    assert_eq!(shards.len(), 2);
-    for address in shards {
-        assert!(address.starts_with("localhost:"), "{address}");
-        let own = ringway_client::Client::connect(address, &ringway_client::Options::default())
-            .expect("a shard's own port");
-        own.ping().expect("it answers");
-    }
-    let server = Server::start(&["--shards", "2", "--shard-ports", "none"]);
-    assert_eq!(server.client().welcome().unwrap().shards, ["", ""]);
+fn the_flag_for_ports_of_shards_has_no_effect() {
+    let address = crate::command::free_address();
+    let port = address.rsplit(':').next().expect("a port");
+    let server = Server::start(&["--shards", "2", "--shard-ports", port]);
+    assert_eq!(server.client().welcome().unwrap().shards, 2);
+    assert!(std::net::TcpStream::connect(&address).is_err());
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn receives_by_readiness() {
 fn work_out(server: &Server, shards: usize) {
     let names: Vec<String> = (0..QUEUES).map(|number| format!("work/{number}")).collect();
     let mut client = server.client();
-    assert_eq!(client.welcome().unwrap().shards.len(), shards);
+    assert_eq!(client.welcome().unwrap().shards, shards);
     for name in &names {
         client.declare(name, None).expect("declared");
     }

@@ -10,7 +10,7 @@ use crate::command::{Finished, Server};
 #[ignore = "needs curl"]
 #[test]
 fn a_consumer_that_does_not_answer_is_named() {
-    let mut server = Server::start(&["--shards", "2", "--shard-ports", "none"]);
+    let mut server = Server::start(&["--shards", "2"]);
     let client = server.client();
     let options = QueueOptions { lease_ms: 50, ..QueueOptions::default() };
     // The connection is on one of the shards, and the queues are on both.

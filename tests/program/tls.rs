@@ -67,7 +67,7 @@ fn why(connected: Result<Client, Error>) -> String {
 #[test]
 fn an_encrypted_connection_moves_to_its_shard() {
     let files = Files::make();
-    let server = files.serve(&["--shard-ports=none"]);
+    let server = files.serve(&[]);
     crate::one_port::becomes_direct(&server.client_with(&files.options()));
 }
 

@@ -321,7 +321,7 @@ fn users_have_limits() {
     let limits = ["--connections", "1", "--messages-per-second", "1000", "--stored-bytes", "2MiB"];
     users.create("small", &[&["--put", "small"], &limits[..]].concat());
     users.create("owner", &["--administer", "small", "--take", "small"]);
-    let server = users.serve(&["--shard-ports", "none"]);
+    let server = users.serve(&[]);
     let owner = users.client(&server, "owner");
     let queue = owner.declare("small", None).expect("made");
     let small = users.client(&server, "small");
@@ -361,7 +361,7 @@ fn a_long_message_counts_against_the_rate_as_a_whole() {
 #[test]
 fn guesses_are_limited_and_old_tokens_are_harmless() {
     let users = Users::make();
-    let server = users.serve(&["--shard-ports", "none"]);
+    let server = users.serve(&[]);
     let connect = |token: &str| {
         let options = Options { token: token.to_owned(), ..Options::default() };
         Client::connect(&server.address, &options).map(drop)

@@ -3,11 +3,12 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use crate::command::{Finished, Server};
 
-const PAGE: &str = include_str!("../../docs/protocol.md");
+static PAGE: LazyLock<&str> = LazyLock::new(|| crate::pages::page("docs/protocol.md"));
 
 /// Longer than anything here takes on a slow and busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -42,9 +42,7 @@ pub fn language(file: &File) -> Vec<String> {
     let is_vague = |word: &str| VAGUE.iter().any(|vague| word.eq_ignore_ascii_case(vague));
     let sentence = "does not name the thing that it is about".to_owned();
     let mut found = complain(file, &text, |line| words(line.trim()).any(is_vague), sentence);
-    // Programs of users still contain replaced terms, which these files re-export and test.
-    let keeps_old_terms = ["shards/src/old_paths.rs", "shards/tests/old_paths.rs"];
-    if file.is_rust() && !keeps_old_terms.contains(&&*file.path) {
+    if file.is_rust() {
         found.extend(replaced_terms(file));
     }
     found

@@ -59,22 +59,14 @@ const HOOKS: &str = "crates/queue/src/jobs/hooks.rs";
 const CRATES: [(&str, &[&[&str]]); 3] =
     [("shards/src/", LAYERS), (QUEUE, QUEUE_LAYERS), (CLUSTER, CLUSTER_LAYERS)];
 
-/// The module with the public paths of earlier versions. It may name items of any layer. Another
-/// module may only re-export its own old paths from there.
-const OLD_PATHS: &str = "old_paths";
-
 /// Finds modules without a layer, and paths that lead into the same layer or a higher one.
 pub fn layers(file: &File) -> Vec<String> {
     let Some(module) = module_of(file) else { return Vec::new() };
     let code = file.code();
-    let (own, name) = match module[..] {
-        [] | [OLD_PATHS] => return only_reexports(file, &code),
-        [own, ..] => (own, module[module.len() - 1]),
-    };
+    let [own, ..] = module[..] else { return only_reexports(file, &code) };
     let Some(own_layer) = layer_of(file, own) else {
         return vec![format!("{}: '{own}' has no layer: add it to `LAYERS`", file.path)];
     };
-    let code = code.replace(&format!("\npub use crate::{OLD_PATHS}::{name}::*;"), "\n");
     let is_below = |other: &str| layer_of(file, other).is_some_and(|layer| layer > own_layer);
     let upward = imports(&code, module.len()).into_iter();
     upward
@@ -247,8 +239,7 @@ fn upward_imports_are_found() {
         ("stats.rs", "use crate::*;", "use crate::stats::*;"),
         ("stats.rs", "use crate as root;", "use crate::limits as root;"),
         ("lane.rs", "use crate::remote::Place;", "use crate::path::perform;"),
-        ("lane.rs", "pub use crate::plane::Pool;", "\npub use crate::old_paths::lane::*;"),
-        ("lane.rs", "\nuse crate::old_paths::lane::Pool;", "use crate::queue::Store;"),
+        ("lane.rs", "pub use crate::plane::Pool;", "pub use crate::queue::Store;"),
     ] {
         shows(layers, &format!("shards/src/{path}"), bad, good);
     }
@@ -286,7 +277,6 @@ fn code_outside_of_the_layers_is_found() {
     assert_eq!(layers(&File::new("shards/src/new.rs", "")).len(), 1);
     assert_eq!(layers(&File::new("shards/src/new/mod.rs", "")).len(), 1);
     shows(layers, "shards/src/lib.rs", "mod new { fn f() {} }", "pub mod queue;");
-    shows(layers, "shards/src/old_paths.rs", "pub fn f() {}", "pub use crate::plane::Pool;");
 }
 
 #[test]

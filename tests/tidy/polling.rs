@@ -3,7 +3,7 @@
 use super::source::{File, repository};
 
 /// The shared functions, the programs that never change, and the tool that causes faults.
-const EXEMPT: [&str; 3] = ["tests/common/waiting.rs", "tests/released/", "tests/chaos/src/"];
+const EXEMPT: [&str; 2] = ["tests/common/waiting.rs", "tests/chaos/src/"];
 
 /// Loops that sleep, one row for each, and why they are more than a wait.
 const SLEEPING_LOOPS: &[(&str, &str)] = &[

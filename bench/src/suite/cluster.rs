@@ -87,7 +87,7 @@ impl<'a> Cluster<'a> {
         let (cpu, data) = (self.bench.cpus.server.to_string(), folder.data().display().to_string());
         let shards = self.shards.to_string();
         let mut flags = vec!["--shards", &shards, "--cpus", &cpu, "--data", &data, "--spin", "0us"];
-        flags.extend(["--shard-ports", "0", "--cluster-listen", for_hosts]);
+        flags.extend(["--cluster-listen", for_hosts]);
         flags.extend(self.bench.is_quick.then_some("--cluster-log-bytes=1048576"));
         Server::start_at(address, &self.bench.program, &flags)
     }

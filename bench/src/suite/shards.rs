@@ -98,7 +98,7 @@ impl Case {
     fn start(self, bench: &Bench, folder: &Folder, tool: &[&str]) -> Result<Server, Failure> {
         let (shards, cpu) = (self.shards.to_string(), bench.cpus.server.to_string());
         let data = folder.data().display().to_string();
-        let mut flags = [&["--shards", &shards, "--shard-ports", "0"], NO_SPIN].concat();
+        let mut flags = [&["--shards", &shards], NO_SPIN].concat();
         if self.is_stored {
             flags.extend(["--data", &data]);
         }

@@ -27,7 +27,7 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 @pytest.fixture(scope="session")
 def one_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """A server whose shards have no ports of their own, so that all connections use one port."""
-    with serving(tmp_path_factory.mktemp("one-port"), "--shard-ports", "none") as where:
+    with serving(tmp_path_factory.mktemp("one-port")) as where:
         yield where
 
 
@@ -42,7 +42,7 @@ def proxy(one_port: str) -> Iterator[Proxy]:
 @pytest.fixture
 def direct(monkeypatch: pytest.MonkeyPatch) -> None:
     """Requests wait for the connection to their shard, even if a busy host makes that slow."""
-    monkeypatch.setattr("ringway.shortcut.GIVEN_SECONDS", 60)
+    monkeypatch.setattr("ringway.network.shortcut.GIVEN_SECONDS", 60)
 
 
 @pytest.fixture

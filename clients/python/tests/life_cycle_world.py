@@ -90,7 +90,7 @@ class World:
     def __init__(self, stack: ExitStack, folder: Path, name: str) -> None:
         self.folder = folder
         self.events = WORLDS[name]
-        flags = "--partitions=4", "--spin=0s", "--shard-ports=none", "--log=error"
+        flags = "--partitions=4", "--spin=0s", "--log=error"
         if name == "one host":
             self._hosts = [stack.enter_context(Server(folder, f"--data={folder}/data", *flags))]
         else:

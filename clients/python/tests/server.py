@@ -15,6 +15,8 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).parents[3]
+MANUAL = Path(os.environ.get("MANUAL", ROOT))
+"""The folder with the pages whose examples are run. It can be that of another release."""
 PROGRAM = os.environ.get("RINGWAY", str(ROOT / "target" / "release" / "ringway"))
 FIRST_PORT = int(os.environ.get("FIRST_PORT", "23250"))
 """Suites that run at the same time have different ones."""
@@ -68,7 +70,7 @@ class Server:
         self.program = program
         """The program of the next start."""
         self._port_file = folder / "port"
-        self._flags = [f"--shards={shards}", *(flags or ["--shard-ports=0"])]
+        self._flags = [f"--shards={shards}", *flags]
         if "--listen" not in flags:
             self._flags += "--listen", f"127.0.0.1:{port or free_port(shards)}"
         self.start()

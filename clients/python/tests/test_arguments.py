@@ -16,7 +16,7 @@ from uuid import UUID
 import pytest
 
 import ringway
-from ringway.settings import Settings, host_and_port
+from ringway.network.settings import Settings, host_and_port
 
 SOON = datetime(2030, 1, 1, tzinfo=timezone.utc)
 ID = UUID(int=7)

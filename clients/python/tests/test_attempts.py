@@ -185,7 +185,7 @@ def ending(pool: Pool) -> Iterator[Pool]:
 
 @pytest.mark.parametrize("end", [signal.SIGTERM, signal.SIGKILL], ids=["planned", "crash"])
 def test_a_restart_does_not_repeat_running_jobs(tmp_path: Path, end: signal.Signals) -> None:
-    flags = "--shard-ports", "none", "--data", str(tmp_path / "data")
+    flags = "--data", str(tmp_path / "data")
     port, ids = free_port(), ["job-1", "job-2"]
     with ExitStack() as stack:
         with Server(tmp_path, *flags, port=port) as server:

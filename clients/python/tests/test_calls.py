@@ -255,7 +255,7 @@ def test_the_job_of_a_call_can_be_redriven(client: ringway.Client, name: str) ->
 
 
 def test_calls_and_waits_survive_a_restart(tmp_path: Path) -> None:
-    flags, port = ("--data", str(tmp_path / "data"), "--shard-ports", "0"), free_port()
+    flags, port = ("--data", str(tmp_path / "data")), free_port()
     with ringway.connect(f"127.0.0.1:{port}") as client, ThreadPoolExecutor() as threads:
         with serving(tmp_path, *flags, port=port):
             jobs, flow = client.declare("jobs"), client.flow("flow")

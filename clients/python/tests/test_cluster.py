@@ -16,7 +16,7 @@ from test_grpc_page import run_with_services
 import ringway
 from ringway.core import link
 from ringway.core.replies import read_greeting
-from ringway.settings import hosts_of
+from ringway.network.settings import hosts_of
 
 CONNECT = """
 import sys, time

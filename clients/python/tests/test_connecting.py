@@ -50,7 +50,7 @@ def test_wrong_host() -> None:
 
 
 def test_version_6_of_ip(tmp_path: Path) -> None:
-    with serving(tmp_path, "--listen", "[::1]:0", "--shard-ports", "0") as address:
+    with serving(tmp_path, "--listen", "[::1]:0") as address:
         assert address.startswith("[::1]:")
         with ringway.connect(address) as client:
             for number in range(4):
@@ -148,7 +148,7 @@ def test_silence() -> None:
 
 
 def test_a_known_server_that_greets_late_is_no_stranger(tmp_path: Path) -> None:
-    with serving(tmp_path, "--shard-ports", "none") as address:
+    with serving(tmp_path) as address:
         proxy = Proxy(address)
         with ringway.connect(proxy.address) as client, closing(proxy):
             jobs = client.declare("jobs")

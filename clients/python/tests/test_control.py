@@ -12,7 +12,7 @@ import ringway
 
 
 def test_the_wait_for_a_job_outlives_a_restart(tmp_path: Path) -> None:
-    port, flags = free_port(), ("--data", str(tmp_path / "data"), "--shard-ports", "none")
+    port, flags = free_port(), ("--data", str(tmp_path / "data"))
     with ThreadPoolExecutor() as threads, ringway.connect(f"127.0.0.1:{port}") as client:
         with serving(tmp_path, *flags, port=port):
             queue = client.declare("jobs", track=3600)

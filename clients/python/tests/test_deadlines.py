@@ -77,7 +77,7 @@ def does_not_answer_connections(proxy: Proxy, _: int) -> None:
 @pytest.fixture
 def servers(tmp_path: Path) -> Iterator[tuple[Proxy, int]]:
     """A proxy to a server that a test may stop, and the server's process."""
-    with Server(tmp_path, "--shard-ports=none") as server, closing(Proxy(server.address)) as proxy:
+    with Server(tmp_path) as server, closing(Proxy(server.address)) as proxy:
         yield proxy, server.pid
 
 

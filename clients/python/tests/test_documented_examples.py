@@ -78,9 +78,6 @@ REQUESTS: dict[str, requests.Request[Any]] = {
     "delete": requests.delete(QUEUE),
     "browse": requests.browse(QUEUE, 0, "ready", limit=10),
     "remove": requests.remove(QUEUE, [7, 0x8000000000000000]),
-    "move": requests.move(
-        OTHER, 0, limit=1024, redrive=True, header=("ringway-reason", b"deliveries")
-    ),
     "ping": requests.ping(),
     "echo": requests.echo(b"abc"),
     "upload": requests.upload(QUEUE, 0, 0, 12, b"first "),
@@ -165,9 +162,9 @@ def read(name: str, how: Callable[[Fields], Any]) -> Any:
 
 def test_greeting() -> None:
     greeting = read("greet", replies.read_greeting)
-    assert (greeting.version, greeting.shard, greeting.heartbeat) == (1, 1, 15)
+    assert (greeting.shard, greeting.heartbeat) == (1, 15)
     assert greeting.requests_in_flight_max == 1024
-    assert greeting.shards == ("127.0.0.1:7312", "127.0.0.1:7313")
+    assert (greeting.shard_hosts, greeting.dataset) == (("", ""), 7)
     assert greeting.partitions == (0, 1)
 
 

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 from pools import PATIENCE
-from server import ROOT, until
+from server import MANUAL, until
 from test_page import examples
 from test_workers import working
 
 import ringway
 
-PAGE = ROOT / "docs" / "workflows.md"
+PAGE = MANUAL / "docs" / "workflows.md"
 
 
 def test_the_examples_of_the_page(

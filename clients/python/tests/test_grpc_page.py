@@ -6,9 +6,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from server import ROOT
+from server import MANUAL, ROOT
 
-PAGE = (ROOT / "docs/grpc.md").read_text()
+PAGE = (MANUAL / "docs/grpc.md").read_text()
 
 
 def block(kind: str) -> str:

@@ -21,7 +21,7 @@ PATCHES = {
     "threads": "import ringway.blocking",
     "gevent": "from gevent import monkey; monkey.patch_all()",
     "gevent after the import": (
-        "import ringway.blocking, ringway.tls; from gevent import monkey; monkey.patch_all()"
+        "import ringway.blocking, ringway.network.tls, gevent.monkey; gevent.monkey.patch_all()"
     ),
     "gevent with real threads": "from gevent import monkey; monkey.patch_all(thread=False)",
 }

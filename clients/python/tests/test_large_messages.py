@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
-from server import ROOT, Proxy
+from server import MANUAL, Proxy
 from test_page import examples
 
 import ringway
@@ -100,6 +100,6 @@ def test_the_example_of_the_page(
     monkeypatch.chdir(tmp_path)
     film = os.urandom(MEBIBYTE)
     Path("film.mp4").write_bytes(film)
-    code = examples(ROOT / "docs" / "python.md", "python large")
+    code = examples(MANUAL / "docs" / "python.md", "python large")
     exec(code.replace("127.0.0.1:7311", address), {"ringway": ringway})
     assert Path("copy.mp4").read_bytes() == film

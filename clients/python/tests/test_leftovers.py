@@ -45,7 +45,7 @@ def served(
         return
     subprocess.run([PROGRAM, "cert", "dev", tmp_path], check=True, stdout=subprocess.DEVNULL)
     files = f"--cert={tmp_path}/server.pem", f"--key={tmp_path}/server-key.pem"
-    with Server(tmp_path, *files, "--shard-ports=0") as server:
+    with Server(tmp_path, *files) as server:
         yield server, f"ringways://{server.address}", {"CA": f"{tmp_path}/ca.pem"}
 
 
@@ -53,7 +53,7 @@ def served(
 def test_a_client_closes_while_it_connects(
     served: tuple[Server, str, dict[str, str]], call: str
 ) -> None:
-    """A subscription opens two more connections: one to its shard, and one to probe the server."""
+    """A subscription opens another connection, to its shard."""
     program = """
     async def main():
         for turn in range(80):
@@ -100,8 +100,8 @@ def test_a_failed_write_does_not_hide_the_goodbye(
     """The server closes the connection while the event loop is busy with writing."""
     program = """
     import asyncio, os, select, ssl, sys
-    from ringway import dial
-    from ringway.connection import Connection
+    from ringway.network import dial
+    from ringway.network.connection import Connection
 
     async def main():
         loop, received = asyncio.get_running_loop(), []

@@ -15,7 +15,7 @@ LEVELS: list[tuple[Level, int]] = [("memory", 0), ("written", 1), ("durable", 2)
 
 def storing(folder: Path) -> tuple[str, ...]:
     """The flags of a server that stores its queues in this folder."""
-    return "--shard-ports", "0", "--data", str(folder / "data")
+    return "--data", str(folder / "data")
 
 
 def test_a_queue_has_the_level_that_the_program_chose(tmp_path: Path) -> None:

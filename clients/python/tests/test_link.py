@@ -114,14 +114,13 @@ def test_who_refuses_a_repeat_says_nothing_about_the_first_time(link: Link) -> N
         assert answer.error.fate is fate
 
 
-def test_a_request_that_the_server_does_not_know_is_blamed_alone(link: Link) -> None:
-    ping, upload = ask(link, requests.ping()), ask(link, requests.upload(1, 0, 0, 0, b"x"))
+def test_a_request_that_the_server_does_not_know_is_not_repeated(link: Link) -> None:
+    upload = ask(link, requests.upload(1, 0, 0, 0, b"x"))
     link.outgoing(0)
     link.received(refusal(GOODBYE, Code.UNKNOWN_KIND), 0)
     link.lost(BROKEN, 0)
     assert isinstance(upload.error, ringway.Unsupported)
     assert upload.error.fate is Fate.REFUSED
-    assert not ping.done()
 
 
 def test_requests_beyond_the_limit_wait_and_takes_leave_room(link: Link) -> None:
@@ -160,7 +159,7 @@ def test_bytes_may_come_one_by_one() -> None:
     link.opened(0)
     for byte in example("greet-reply"):
         link.received(bytes([byte]), 0)
-    assert link.greeting and link.greeting.shards[1] == "127.0.0.1:7313"
+    assert link.greeting and link.greeting.identity.start == 7
 
 
 @pytest.mark.parametrize(
@@ -203,27 +202,6 @@ def test_unread_pushes_return_on_the_next_connection(link: Link) -> None:
     connect(link)
     back = requests.not_begun(1, delivery.lease, range(len(delivery.messages)))
     assert [one.body for one in sent(link)] == [back.body, push.request.body]
-
-
-def test_a_server_that_does_not_know_finish_gets_older_requests(link: Link) -> None:
-    returned = ask(link, requests.not_begun(1, 2, range(3)))
-    result = ask(link, requests.done(1, 2, 3, b"result"))
-    assert [one.kind for one in sent(link)] == [Kind.FINISH, Kind.FINISH]
-    link.received(refusal(GOODBYE, Code.UNKNOWN_KIND), 0)
-    link.lost(BROKEN, 0)
-    connect(link)
-    assert [one.body for one in sent(link)] == [requests.nack(1, 2, range(3)).body]
-    assert not returned.done() and isinstance(result.error, ringway.Unsupported)
-
-
-def test_a_server_without_job_control_still_gets_finish(link: Link) -> None:
-    result, shown = ask(link, requests.done(1, 2, 3, b"")), ask(link, requests.control(1, "a", 1))
-    sent(link)
-    link.received(refusal(GOODBYE, Code.UNKNOWN_KIND), 0)
-    link.lost(BROKEN, 0)
-    connect(link)
-    assert [one.kind for one in sent(link)] == [Kind.FINISH]
-    assert not result.done() and isinstance(shown.error, ringway.Unsupported)
 
 
 @pytest.mark.parametrize("name", ["retry", "delete", "run_schedule", "remove_schedule"])

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from server import ROOT, serving
+from server import MANUAL, serving
 
 import ringway
 
@@ -42,7 +42,7 @@ def examples(page: Path, kind: str = "python") -> str:
 
 @pytest.mark.parametrize("page", PRINTED)
 def test_examples(page: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    code = examples(ROOT / page)
+    code = examples(MANUAL / page)
     before = signal.getsignal(signal.SIGTERM)
     with serving(tmp_path) as address:
         exec(compile(code.replace("127.0.0.1:7311", address), page, "exec"), {})
@@ -57,8 +57,8 @@ def test_the_producer_and_the_worker_of_the_readme(
 ) -> None:
     with serving(tmp_path) as address:
         monkeypatch.setenv("RINGWAY_ADDRESS", address)
-        exec(examples(ROOT / "README.md", "python producer"), {})
-        command = [sys.executable, "-uc", examples(ROOT / "README.md", "python worker")]
+        exec(examples(MANUAL / "README.md", "python producer"), {})
+        command = [sys.executable, "-uc", examples(MANUAL / "README.md", "python worker")]
         with subprocess.Popen(command, stdout=subprocess.PIPE) as worker:
             printed = worker.stdout and worker.stdout.readline()
             worker.terminate()
@@ -67,7 +67,7 @@ def test_the_producer_and_the_worker_of_the_readme(
 
 def test_the_example_with_a_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RINGWAY_TOKEN", "secret")
-    code = examples(ROOT / "docs" / "python.md", "python token")
+    code = examples(MANUAL / "docs" / "python.md", "python token")
     assert "token=" in code
     with serving(tmp_path, "--token", "secret") as address:
         exec(code.replace("127.0.0.1:7311", address), {"ringway": ringway})

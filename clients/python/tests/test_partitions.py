@@ -1,4 +1,4 @@
-"""With a server before version 6, requests go to the own port of their partition's shard."""
+"""Requests go to the shard of their partition, also after a restart with other shards."""
 
 from __future__ import annotations
 
@@ -36,17 +36,15 @@ async def arrive_at(client: Client, shards: Iterable[int]) -> None:
         assert time.monotonic() < end, answered
 
 
-def test_a_greeting_of_version_2() -> None:
-    addresses = ("127.0.0.1:7312", "", "127.0.0.1:7314")
-    read = read_greeting(Fields(greeting(2, 1, addresses, SIXTEEN_ON_3)))
-    assert (read.version, read.shard, read.shards) == (2, 1, addresses)
-    assert read.partitions == tuple(SIXTEEN_ON_3)
+def test_a_server_that_is_too_old_is_named() -> None:
+    with pytest.raises(ringway.UnsupportedVersion, match="upgrade it"):
+        read_greeting(Fields(greeting(1, 3, SIXTEEN_ON_3, version=5)))
 
 
 @pytest.mark.parametrize("partitions", [b"", b"\x00\x02"])
 def test_a_greeting_with_invalid_partitions(partitions: bytes) -> None:
     with pytest.raises(ringway.ProtocolBroken):
-        read_greeting(Fields(greeting(2, 0, ("", ""), partitions)))
+        read_greeting(Fields(greeting(0, 2, partitions)))
 
 
 @pytest.mark.parametrize("shards, partitions", [(3, SIXTEEN_ON_3), (5, TWO_ON_5)])
@@ -54,7 +52,7 @@ def test_each_shard_has_one_connection(shards: int, partitions: bytes) -> None:
     async def run() -> None:
         async with Plane(shards, partitions) as plane, ringway.aio.connect(plane.address) as client:
             every = range(len(partitions))
-            # No request waits for an address that the server has named.
+            # No request waits for a further connection.
             assert await shards_of(client, every) == [0] * len(partitions)
             await arrive_at(client, partitions)
             for name in ("a", "emails", "invoices/2026-11", "ZZZ"):
@@ -64,26 +62,6 @@ def test_each_shard_has_one_connection(shards: int, partitions: bytes) -> None:
                 assert await opened == partitions[partition]
             assert len(client.carrier.engine.endpoints()) == len({0, *partitions})
             assert plane.connections == len({0, *partitions})
-
-    asyncio.run(run())
-
-
-def test_version_1_has_a_partition_for_each_shard() -> None:
-    async def run() -> None:
-        async with Plane(3, b"", 1) as plane, ringway.aio.connect(plane.address) as client:
-            await client.ping()
-            await arrive_at(client, range(3))
-
-    asyncio.run(run())
-
-
-def test_shards_without_addresses_share_a_connection() -> None:
-    async def run() -> None:
-        plane = Plane(3, SIXTEEN_ON_3, has_addresses=False)
-        async with plane, ringway.aio.connect(plane.address) as client:
-            await client.ping()
-            assert await shards_of(client, range(16)) == [0] * 16
-            assert plane.connections == 1
 
     asyncio.run(run())
 
@@ -118,8 +96,6 @@ def test_requests_follow_partitions_although_the_first_connection_is_unused() ->
             await client.ping()
             await arrive_at(client, [1, 2])
             await plane.restart(4, bytes([3, 1]), 0)
-            await arrive_at(client, [3, 1])
-            await plane.renumber()
             await arrive_at(client, [3, 1])
 
     asyncio.run(run())

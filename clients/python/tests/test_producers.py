@@ -23,10 +23,10 @@ import pytest
 from server import Proxy, free_port, serving, until
 
 import ringway
-from ringway import endpoint, loan
 from ringway.blocking import carrier
 from ringway.core import requests
 from ringway.core.ticket import Callback, Sleeper
+from ringway.network import endpoint, loan
 from ringway.reactor.loop import Reactor
 
 

@@ -84,7 +84,7 @@ def test_a_schedule_follows_a_corrected_clock(
     build = ["cc", "-shared", "-fPIC", f'-DAHEAD="{ahead}"', f"-DYEAR={YEAR}", "-o", str(library)]
     subprocess.run([*build, "-xc", "-"], input=CLOCK, text=True, check=True)
     monkeypatch.setenv("LD_PRELOAD", str(library))
-    flags = "--shard-ports", "none", "--data", str(tmp_path / "data")
+    flags = "--data", str(tmp_path / "data")
 
     def has_run_ahead(queue: ringway.Queue) -> bool:
         return (queue.schedules()[0].last or 0) > time.time() + YEAR / 2

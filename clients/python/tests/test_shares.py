@@ -84,7 +84,7 @@ class Backlog:
 def test_shares_and_order_outlast_a_burst_a_stop_and_a_crash(
     tmp_path: Path, shards: int, memory: str, size: int
 ) -> None:
-    flags = "--data", str(tmp_path / "data"), "--memory", memory, "--shard-ports", "0"
+    flags = "--data", str(tmp_path / "data"), "--memory", memory
     for start in range(3):
         with Server(tmp_path, *flags, shards=shards) as server:
             with ringway.connect(server.address) as client:

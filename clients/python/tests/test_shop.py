@@ -13,11 +13,11 @@ from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 from pools import PACKAGE
-from server import PROGRAM, ROOT, free_port, serving
+from server import MANUAL, PROGRAM, free_port, serving
 
 import ringway
 
-PAGE = (ROOT / "docs/shop.md").read_text()
+PAGE = (MANUAL / "docs/shop.md").read_text()
 BLOCKS: list[tuple[str, str, str]] = re.findall(r"^```(\w+) ?(\S*)\n(.*?)^```", PAGE, re.M | re.S)
 
 
@@ -39,7 +39,6 @@ def run_commands(folder: Path) -> str:
         "RINGWAY_ADDRESS": address,
         "RINGWAY_LISTEN": address,
         "RINGWAY_SHARDS": "2",
-        "RINGWAY_SHARD_PORTS": "none",
         "RINGWAY_CONNECT_TIMEOUT": "40s",
     }
     command = ["bash", "-eu", "-c", "".join(text for kind, _, text in BLOCKS if kind == "sh")]
@@ -66,7 +65,7 @@ def test_the_page_builds_the_shop(tmp_path: Path) -> None:
         assert text in printed
     rush = re.search(r"TRACK-8 after \d+ of 50\nall after (\d+) s", printed)
     assert rush and int(rush[1]) >= 5
-    flags = "--data", str(tmp_path / "data"), "--shard-ports", "none"
+    flags = "--data", str(tmp_path / "data")
     with serving(tmp_path, *flags) as address, ringway.connect(address) as client:
         shop, carrier, [nightly] = client.open("shop"), client.open("carrier"), client.schedules()
         assert shop.job(str(nightly.last_id)).state() in ("done", "running", "waiting")

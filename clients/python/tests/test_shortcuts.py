@@ -31,12 +31,12 @@ from strangers import stranger
 from test_cluster import knows_all_hosts
 
 import ringway
-from ringway import shortcut
 from ringway.core.codes import REPLY, Kind
 from ringway.core.frames import frame
 from ringway.core.link import GREETING_NUMBER
 from ringway.core.replies import Greeting
-from ringway.settings import host_and_port
+from ringway.network import shortcut
+from ringway.network.settings import host_and_port
 
 AnyClient = ringway.Client | ringway.aio.Client
 UNREACHABLE = "127.0.0.2"
@@ -87,7 +87,7 @@ def check_no_handoffs(client: ringway.Client, shards: int) -> None:
 @pytest.mark.parametrize("has_proxy", [False, True])
 @pytest.mark.parametrize("is_encrypted", [False, True])
 def test_one_port_reaches_all_shards(tmp_path: Path, is_encrypted: bool, has_proxy: bool) -> None:
-    flags, tls = ["--shard-ports=none", "--spin=0s"], dict[str, Any]()
+    flags, tls = ["--spin=0s"], dict[str, Any]()
     if is_encrypted:
         subprocess.run([PROGRAM, "cert", "dev", tmp_path], check=True, capture_output=True)
         flags += f"--cert={tmp_path / 'server.pem'}", f"--key={tmp_path / 'server-key.pem'}"
@@ -129,7 +129,7 @@ def other_server(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[str
     """A server that grants the shard, and has the same partitions as the first one."""
 
     def older(heard: bytes) -> bytes:
-        body = greeting(2, heard[8] - 1, ("", ""), bytes([0, 1] * 128))
+        body = greeting(heard[8] - 1, 2, bytes([0, 1] * 128), version=5)
         return frame(Kind.GREET | REPLY, GREETING_NUMBER, body)
 
     with serving(tmp_path) if request.param == "another start" else stranger(older) as address:
@@ -317,7 +317,7 @@ def test_a_loop_of_puts_leaves_its_lent_connection_for_a_late_one(proxy: Proxy, 
 
 @pytest.mark.usefixtures("direct")
 def test_a_subscription_returns_to_its_shard_after_a_restart(tmp_path: Path) -> None:
-    port, flags = free_port(), ("--shard-ports=none", f"--data={tmp_path / 'data'}")
+    port, flags = free_port(), (f"--data={tmp_path / 'data'}",)
     with ExitStack() as server, ringway.connect(f"127.0.0.1:{port}") as client:
         server.enter_context(serving(tmp_path, *flags, port=port))
         client.ping()
@@ -349,7 +349,7 @@ def test_closing_does_not_wait_for_a_shortcut(proxy: Proxy, one_port: str, name:
 
 def hidden_cluster(stack: ExitStack, at: Path) -> list[Server]:
     """Three hosts with the leader first. The addresses that they name accept and never answer."""
-    hosts = start_cluster(stack, at, "--shard-ports=none", f"--advertise={UNREACHABLE}")
+    hosts = start_cluster(stack, at, f"--advertise={UNREACHABLE}")
     for host in hosts:
         stack.enter_context(socket.create_server((UNREACHABLE, host_and_port(host.address)[1])))
     return hosts
@@ -399,7 +399,7 @@ def test_a_client_leaves_a_silent_host_behind_one_address_for_all(tmp_path: Path
 
 def test_a_host_that_greets_late_is_used_for_its_queues(tmp_path: Path) -> None:
     with ExitStack() as stack:
-        hosts = start_cluster(stack, tmp_path, "--shard-ports=none")
+        hosts = start_cluster(stack, tmp_path)
         hosts[0].ask("cluster", "balance")
         client = stack.enter_context(ringway.connect(hosts[0].address))
         until(lambda: is_served(client) and hosts[1].address in first_greeting(client).shard_hosts)
@@ -425,11 +425,9 @@ def test_the_identity_of_a_server(one_port: str) -> None:
     with ringway.connect(one_port) as client:
         client.ping()
         single = first_greeting(client)
-    assert single.identity and single.cluster
     restarted = replace(single, identity=single.identity._replace(start=7))
-    older = replace(single, version=5, identity=None, shard_hosts=())
-    assert single.is_of_server(replace(single, shard=1)) and older.is_of_server(older)
-    assert not any(it.is_of_server(single) or single.is_of_server(it) for it in (restarted, older))
+    assert single.is_of_server(replace(single, shard=1))
+    assert not restarted.is_of_server(single)
     ours, theirs = (single.cluster._replace(id=id) for id in (1, 2))
     assert replace(restarted, cluster=ours).is_of_server(replace(single, cluster=ours))
     assert not replace(single, cluster=theirs).is_of_server(replace(single, cluster=ours))

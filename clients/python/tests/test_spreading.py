@@ -24,7 +24,7 @@ pytestmark = pytest.mark.usefixtures("direct")
 
 @pytest.fixture(scope="module")
 def twelve(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    flags = "--shard-ports", "0", "--spin", "0s"
+    flags = "--spin", "0s"
     with serving(tmp_path_factory.mktemp("twelve"), *flags, shards=SHARDS) as address:
         yield address
 

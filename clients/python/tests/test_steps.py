@@ -269,7 +269,7 @@ def test_a_step_can_be_stopped_by_its_timeout(client: ringway.Client, pool: Pool
 
 
 def test_a_start_can_be_repeated_under_a_full_quota(tmp_path: Path) -> None:
-    flags = "--shard-ports", "0", "--quota", "order.flow=0,64KiB"
+    flags = "--quota", "order.flow=0,64KiB"
     with serving(tmp_path, *flags) as address, ringway.connect(address) as client:
         flow, payload = client.flow("order"), f'"{"x" * 10_000}"'
         flow.define("[approval]\nsignal = true")

@@ -247,7 +247,7 @@ def producing(address: str) -> Iterator[Callable[[], None]]:
 
 
 def test_puts_survive_restarts(tmp_path: Path) -> None:
-    flags = "--data", str(tmp_path / "data"), "--shard-ports", "none"
+    flags = "--data", str(tmp_path / "data")
     with Server(tmp_path, *flags) as server, producing(server.address) as progress:
         for end in (signal.SIGKILL, signal.SIGTERM):
             progress()
@@ -278,7 +278,7 @@ def test_the_first_put_waits_for_a_server_behind_a_proxy(
     tmp_path: Path, is_encrypted: bool
 ) -> None:
     """Such a proxy accepts connections while its server is away, and closes them."""
-    port, flags, tls = free_port(), ["--shard-ports=none"], dict[str, Any]()
+    port, flags, tls = free_port(), list[str](), dict[str, Any]()
     if is_encrypted:
         subprocess.run([PROGRAM, "cert", "dev", tmp_path], check=True, capture_output=True)
         flags += f"--cert={tmp_path / 'server.pem'}", f"--key={tmp_path / 'server-key.pem'}"

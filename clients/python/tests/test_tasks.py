@@ -17,13 +17,13 @@ from typing import Any
 
 import pytest
 from pools import PACKAGE, PATIENCE, Pool, pool_fixture  # noqa: F401
-from server import PROGRAM, ROOT, serving
+from server import MANUAL, PROGRAM, serving
 from test_page import examples
 from test_shop import save_files
 
 import ringway
 from ringway import testing
-from ringway.tasks import running
+from ringway.tasks.app import running
 
 CODE = """
 import asyncio, os, time, ringway
@@ -239,7 +239,7 @@ def test_a_unit_test_sees_puts_and_exceptions(address: str, name: str) -> None:
 
 
 def test_the_examples_of_the_manual() -> None:
-    code = examples(ROOT / "docs/python-workers.md", "python app")
+    code = examples(MANUAL / "docs/python-workers.md", "python app")
     assert "testing.Pool" in code
     exec(code, {})
 

@@ -28,7 +28,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def address(files: Path, tmp_path: Path) -> Iterator[str]:
     flags = ["--cert", files / "server.pem", "--key", files / "server-key.pem"]
-    flags += ["--token-file", files / "token", "--shard-ports", "0"]
+    flags += ["--token-file", files / "token"]
     with serving(tmp_path, *map(str, flags)) as address:
         yield address
 

@@ -10,9 +10,9 @@ from server import free_port, start_hosts, until
 import ringway
 from ringway.core.clusters import certain, undisputed
 from ringway.core.replies import Cluster
-from ringway.dial import Target
 from ringway.errors import ConnectFailed
-from ringway.settings import host_and_port
+from ringway.network.dial import Target
+from ringway.network.settings import host_and_port
 
 
 def start_listed(stack: ExitStack, at: Path, running: int, listed: int) -> list[str]:
@@ -56,7 +56,7 @@ def test_a_name_leads_past_a_host_that_is_no_member(
         async def resolve(_loop: object, _host: str, _port: int) -> list[Target]:
             return [(socket.AF_INET, host_and_port(host)) for host in hosts]
 
-        monkeypatch.setattr("ringway.endpoint.resolve", resolve)
+        monkeypatch.setattr("ringway.network.endpoint.resolve", resolve)
         with ringway.connect("all-hosts") as client:
             assert client.declare("jobs").put("one").acknowledged == "replicated"
 
@@ -65,7 +65,6 @@ def test_a_minority_may_be_a_recovered_cluster_but_no_new_one() -> None:
     known, recovered, new = Cluster(1, 100), Cluster(2, 100), Cluster(3, 200)
     assert certain({"a": new, "b": known}, known, 3) == "b"
     assert certain({"a": new, "b": new}, known, 3) == "a"
-    assert certain({"a": new, "b": None}, known, 3) == "b"
     assert certain({"a": new}, known, 3) is None
     assert undisputed({"a": recovered}, known) == undisputed({"a": new}, None) == "a"
     with pytest.raises(ConnectFailed, match="different cluster than before"):

@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 from pools import PACKAGE, PATIENCE
-from server import PROGRAM, ROOT, Proxy, free_port, serving, until
+from server import MANUAL, PROGRAM, Proxy, free_port, serving, until
 from test_page import examples
 
 import ringway
@@ -325,7 +325,7 @@ def test_a_signal_drains(way: str, number: int, address: str, queue: ringway.Que
 
 
 def test_the_example_of_the_manual(address: str) -> None:
-    code = examples(ROOT / "docs" / "python.md", "python work").replace("127.0.0.1:7311", address)
+    code = examples(MANUAL / "docs" / "python.md", "python work").replace("127.0.0.1:7311", address)
     worker = subprocess.Popen([sys.executable, "-c", code], env={"PYTHONPATH": PACKAGE})
     try:
         with ringway.connect(address) as client:
@@ -361,7 +361,7 @@ def test_a_job_and_its_key_do_not_overlap_after_a_lost_connection(
 
 @both_clients
 def test_jobs_run_once_through_a_restart(work: Work, tmp_path: Path) -> None:
-    port, flags = free_port(), ("--data", str(tmp_path / "data"), "--shard-ports", "none")
+    port, flags = free_port(), ("--data", str(tmp_path / "data"))
     early, late = Gate(), Gate()
 
     def handle(job: ringway.Job) -> bytes:

@@ -12,13 +12,13 @@ from pathlib import Path
 from types import ModuleType
 
 import pytest
-from server import PROGRAM, ROOT, until
+from server import MANUAL, PROGRAM, until
 from test_page import examples
 
 import ringway
 from ringway.worker.program import Program
 
-PAGE = ROOT / "docs" / "workers.md"
+PAGE = MANUAL / "docs" / "workers.md"
 
 
 @contextmanager
@@ -123,8 +123,8 @@ def test_files_near_the_interpreter_are_reloaded(monkeypatch: pytest.MonkeyPatch
 def test_the_package_loads_the_client_only_when_it_is_used() -> None:
     code = """
 import sys, ringway
-assert "ringway.engine" not in sys.modules
-assert issubclass(ringway.Client, object) and "ringway.engine" in sys.modules
+assert "ringway.network.engine" not in sys.modules
+assert issubclass(ringway.Client, object) and "ringway.network.engine" in sys.modules
 assert set(dir(ringway)) == set(ringway.__all__)
 for name in ringway.__all__: getattr(ringway, name)
 """

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from pools import MEET, PACKAGE, Mode, Pool, both_modes, pool_fixture  # noqa: F401
-from server import ROOT
+from server import MANUAL
 from test_page import examples
 
 import ringway
@@ -181,11 +181,11 @@ def handle(job):
     assert sorted(parts) == sorted(letter * 30_000 for letter in "äöüß")
 
 
-def converse(folder: Path, code: str, *jobs: dict[str, Any], is_current: bool = True) -> list[Any]:
+def converse(folder: Path, code: str, *jobs: dict[str, Any]) -> list[Any]:
     """The lines with which a worker answers these jobs."""
     (folder / "tasks.py").write_text(code)
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-    variables = {"RINGWAY_PROGRAM_FILES": str(folder / "files")} if is_current else {}
+    variables = {"RINGWAY_PROGRAM_FILES": str(folder / "files")}
     with ours, theirs:
         for number, job in enumerate(jobs):
             ours.send(json.dumps({"job": number, "payload": ""} | job).encode() + b"\n")
@@ -240,12 +240,9 @@ def handle(job):
     job["headers_base64"] = {"a": "/g=="}
     result = {"job": 0, "payload_base64": "/w=="}
     assert converse(tmp_path, code, job) == [{"job": 0, "progress_base64": "//5i"}, result]
-    # An older pool would take the unknown field for an empty result.
-    lossy = {"job": 0, "progress": "\ufffd\ufffdb"}
-    assert converse(tmp_path, code, job, is_current=False) == [lossy, result]
 
 
 def test_the_example_of_the_page(pool: Pool) -> None:
-    pool.start(examples(ROOT / "docs" / "python-workers.md", "python tasks"))
+    pool.start(examples(MANUAL / "docs" / "python-workers.md", "python tasks"))
     assert pool.ask('{"width": 3}') == b"9"
     assert "the job is not JSON" in pool.error("{")

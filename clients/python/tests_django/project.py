@@ -93,7 +93,7 @@ def set_up(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Postgres]:
 
 @pytest.fixture
 def project(database: Postgres, tmp_path: Path) -> Iterator[Project]:
-    from ringway.tasks import apps
+    from ringway.tasks.app import apps
 
     with ExitStack() as stack:
         yield Project(stack, tmp_path)

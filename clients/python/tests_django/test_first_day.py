@@ -15,9 +15,9 @@ from pathlib import Path
 
 from pools import PATIENCE
 from postgres import Postgres
-from server import PROGRAM, ROOT, free_port, serving
+from server import MANUAL, PROGRAM, ROOT, free_port, serving
 
-PAGE = (ROOT / "docs/django.md").read_text()
+PAGE = (MANUAL / "docs/django.md").read_text()
 SETTINGS = """
 INSTALLED_APPS += ["shop"]
 DATABASES["default"] = {{
@@ -82,7 +82,7 @@ def test_the_first_example(tmp_path: Path, database: Postgres) -> None:
     shell = "manage.py", "shell", "--verbosity=0", "--command"
     run(*shell, "from django.contrib.auth.models import User; User(username='ann').save()")
     [work] = re.findall(r"^(DJANGO_SETTINGS_MODULE=.* ringway work [^#&]*)", block("sh"), re.M)
-    flags = "--data", str(tmp_path / "queues"), "--shard-ports", "none"
+    flags = "--data", str(tmp_path / "queues")
 
     with ExitStack() as stack, ExitStack() as server:
         server.enter_context(serving(tmp_path, *flags, port=port))

@@ -150,8 +150,7 @@ impl Client {
         self.declare_named(queue, options, false).await
     }
 
-    /// See [`Client::declare_or_update`](crate::Client::declare_or_update). Servers up to
-    /// 0.1.0+f51c540f refuse other values with `Conflict` instead.
+    /// See [`Client::declare_or_update`](crate::Client::declare_or_update).
     pub async fn declare_or_update(
         &self,
         queue: &str,
@@ -167,11 +166,6 @@ impl Client {
         update: bool,
     ) -> Result<bool, Error> {
         let definition = Some(words::converted(options)?);
-        // An older server would ignore the definition, but it refuses this call.
-        match self.options_of(queue).await {
-            Err(error) if error.code() != Some(Code::NoSuchQueue) => return Err(error),
-            _ => {}
-        }
         let queue = queue.into();
         self.send_declare(proto::DeclareRequest { queue, options: None, definition, update }).await
     }

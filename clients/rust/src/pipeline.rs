@@ -72,12 +72,12 @@ impl Pipeline {
         shard: usize,
         options: &Options,
     ) -> Result<Self, Error> {
-        if shard >= server.welcome.shards.len() {
+        if shard >= server.welcome.shards {
             return Err(Error::Unusable(format!("the server has no shard {shard}")));
         }
         let mut way = server.way_to(shard);
         way.is_optional = false;
-        if server.id.is_some() && !way.addresses.contains(&server.address) {
+        if !way.addresses.contains(&server.address) {
             way.addresses.push(server.address.clone());
         }
         Self::new(greeted_on(&way, options)?)
@@ -88,7 +88,7 @@ impl Pipeline {
         Ok(Self { stream, inbox, outbox: Outbox::default(), server, loss: None })
     }
 
-    /// The server's limits and the addresses of its shards.
+    /// The server's limits, its shards and its partitions.
     pub fn welcome(&self) -> &Welcome {
         &self.server.welcome
     }

@@ -118,15 +118,6 @@ pub struct ClusterId {
     pub created_ms: u64,
 }
 
-/// The end of the reply to a greeting.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Membership {
-    /// `None` if the version is too old to name it.
-    pub cluster: Option<ClusterId>,
-    /// The addresses at which clients reach the hosts of the cluster, as `host:port`.
-    pub hosts: Vec<String>,
-}
-
 /// Identifies the server that answers a greeting.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
@@ -164,11 +155,17 @@ pub struct Welcome {
     pub wait_bytes_max: u32,
     /// After this long without a sign of life, the server probes; after twice as long it closes.
     pub heartbeat_ms: u32,
-    /// The address of each shard, as `host:port`; an empty text where it has none of its own.
-    pub shards: Vec<String>,
+    /// The number of shards.
+    pub shards: usize,
     /// The number of the shard that runs each partition. Version 1 does not send it: then the
     /// partitions are taken to be the shards.
     pub partitions: Vec<u8>,
+    /// The cluster of the server, since version 3.
+    pub cluster: ClusterId,
+    /// The addresses at which clients reach its hosts, as `host:port`, since version 5.
+    pub hosts: Vec<String>,
+    /// The server that answers, since version 6.
+    pub server: ServerId,
 }
 
 impl Welcome {
@@ -185,21 +182,6 @@ impl Welcome {
 
     /// Reads the body of the reply to a greeting.
     pub fn decode(body: &[u8]) -> Result<Self, Rejection> {
-        Self::decode_with_membership(body).map(|(welcome, _)| welcome)
-    }
-
-    /// Also returns the cluster, unless the version is too old to name it.
-    pub fn decode_with_cluster(body: &[u8]) -> Result<(Self, Option<ClusterId>), Rejection> {
-        Self::decode_with_membership(body).map(|(welcome, end)| (welcome, end.cluster))
-    }
-
-    /// Also returns the cluster and its hosts.
-    pub fn decode_with_membership(body: &[u8]) -> Result<(Self, Membership), Rejection> {
-        Self::decode_whole(body).map(|(welcome, membership, _)| (welcome, membership))
-    }
-
-    /// Also returns which server has answered, unless the version is too old to say that.
-    pub fn decode_whole(body: &[u8]) -> Result<(Self, Membership, Option<ServerId>), Rejection> {
         let mut reader = Reader::new(body);
         let (version, shard) = (reader.u16()?, reader.u16()?);
         let mut welcome = Self {
@@ -211,15 +193,16 @@ impl Welcome {
             requests_in_flight_max: reader.u32()?,
             wait_bytes_max: reader.u32()?,
             heartbeat_ms: reader.u32()?,
-            shards: Vec::new(),
-            partitions: Vec::new(),
+            ..Self::default()
         };
         let shards = usize::from(reader.u16()?);
         reader.reserved(2)?;
         if shards == 0 || shards > SHARDS_MAX || usize::from(shard) >= shards {
             return Err(Rejection::malformed("the welcome names an impossible shard"));
         }
-        welcome.shards = read_addresses(&mut reader, shards)?;
+        welcome.shards = shards;
+        // Each shard has a text here, which clients ignore.
+        read_addresses(&mut reader, shards)?;
         if version >= 2 {
             let partitions = usize::from(reader.u16()?);
             reader.reserved(2)?;
@@ -231,46 +214,29 @@ impl Welcome {
         } else {
             welcome.partitions = (0..shards).map(|shard| shard as u8).collect();
         }
-        let cluster = match version {
-            ..3 => None,
-            3.. => Some(ClusterId { id: reader.u64()?, created_ms: reader.u64()? }),
-        };
+        if version >= 3 {
+            welcome.cluster = ClusterId { id: reader.u64()?, created_ms: reader.u64()? };
+        }
         let count = if version >= 5 { reader.u8()? } else { 0 };
-        let hosts = read_addresses(&mut reader, count.into())?;
-        let server = match version {
-            ..ONE_PORT_VERSION => None,
-            _ => Some(ServerId {
+        welcome.hosts = read_addresses(&mut reader, count.into())?;
+        if version >= ONE_PORT_VERSION {
+            welcome.server = ServerId {
                 data_ms: reader.u64()?,
                 host: reader.u64()?,
                 via: reader.u64()?,
                 start: reader.u64()?,
                 program: read_addresses(&mut reader, 1)?.concat(),
                 shard_hosts: read_addresses(&mut reader, shards)?,
-            }),
-        };
+            };
+        }
         reader.end()?;
-        Ok((welcome, Membership { cluster, hosts }, server))
+        Ok(welcome)
     }
 
-    /// Appends the body of the reply to a greeting.
+    /// Appends the body of the reply to a greeting, with up to 255 hosts.
     ///
     /// An address over 255 bytes is written as none: a part of it would name another host.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_with_cluster(ClusterId::default(), out);
-    }
-
-    /// Appends the reply of a cluster's host.
-    pub fn encode_with_cluster(&self, cluster: ClusterId, out: &mut Vec<u8>) {
-        self.encode_with_membership(&Membership { cluster: Some(cluster), hosts: Vec::new() }, out);
-    }
-
-    /// Appends the reply of a host that names the others, up to 255 of them.
-    pub fn encode_with_membership(&self, membership: &Membership, out: &mut Vec<u8>) {
-        self.encode_whole(membership, &ServerId::default(), out);
-    }
-
-    /// Appends the reply of a server that identifies itself.
-    pub fn encode_whole(&self, membership: &Membership, server: &ServerId, out: &mut Vec<u8>) {
         out.u16s([self.version, self.shard]);
         out.u32s([
             self.frame_bytes_max,
@@ -280,29 +246,26 @@ impl Welcome {
             self.wait_bytes_max,
             self.heartbeat_ms,
         ]);
-        out.u16s([self.shards.len() as u16, 0]);
-        write_addresses(&self.shards, out);
+        out.u16s([self.shards as u16, 0]);
+        out.resize(out.len() + self.shards, 0);
         if self.version >= 2 {
             out.u16s([self.partitions.len() as u16, 0]);
             out.extend_from_slice(&self.partitions);
         }
         if self.version >= 3 {
-            let cluster = membership.cluster.unwrap_or_default();
-            out.extend_from_slice(&cluster.id.to_le_bytes());
-            out.extend_from_slice(&cluster.created_ms.to_le_bytes());
+            out.u64s([self.cluster.id, self.cluster.created_ms]);
         }
         if self.version >= 5 {
-            let count = u8::try_from(membership.hosts.len()).unwrap_or(u8::MAX);
+            let count = u8::try_from(self.hosts.len()).unwrap_or(u8::MAX);
             out.push(count);
-            write_addresses(&membership.hosts[..count.into()], out);
+            write_addresses(&self.hosts[..count.into()], out);
         }
         if self.version >= ONE_PORT_VERSION {
-            for number in [server.data_ms, server.host, server.via, server.start] {
-                out.extend_from_slice(&number.to_le_bytes());
-            }
+            let server = &self.server;
+            out.u64s([server.data_ms, server.host, server.via, server.start]);
             write_addresses(std::slice::from_ref(&server.program), out);
             let mut shard_hosts = server.shard_hosts.clone();
-            shard_hosts.resize(self.shards.len(), String::new());
+            shard_hosts.resize(self.shards, String::new());
             write_addresses(&shard_hosts, out);
         }
     }

@@ -95,9 +95,6 @@ pub struct QueueOptions {
 pub const OPTIONS_BYTES: usize = 96;
 /// Longest lease, in milliseconds: twelve hours.
 pub const LEASE_MS_MAX: u32 = 12 * 3600 * 1000;
-/// The lease with which a pool subscribes. It tells the server before the first delivery that the
-/// consumer reports which jobs begin. Earlier servers accept it, but would refuse a new field.
-pub const POOL_LEASE_MS: u32 = LEASE_MS_MAX - 1;
 
 /// The lease that a delivery to a pool reports if its jobs continue their sessions: the previous
 /// job of each was delivered to this subscription, and was done. The real lease is a little longer.
@@ -106,34 +103,26 @@ pub const CONTINUING_LEASE_MS: u32 = LEASE_MS_MAX - 1_000;
 /// in queues whose messages can expire.
 pub const CALL_TTL_MS: u64 = 365 * 24 * 3_600_000;
 
-/// What a pool tells the server with the lease of its subscription. An earlier server learns only
-/// from the first job that begins that the consumer is a pool.
+/// What a pool tells the server with the lease of its subscription. Each pool reports which jobs
+/// begin, and loses its jobs when its connection carries no requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum PoolKind {
-    /// It is alive as long as its connection is open.
-    Connected,
-    /// It shows that it is alive, and runs each job in a process of its own.
+    /// It runs each job in a process of its own.
     Processes,
-    /// It shows that it is alive, and its jobs share a process, so one of them can crash all.
+    /// Its jobs share a process, so one of them can crash all.
     SharedProcess,
 }
 
 impl PoolKind {
     /// Returns the kind of a pool that subscribes with this lease.
     pub fn of(lease_ms: u32) -> Option<Self> {
-        let all = [Self::Connected, Self::Processes, Self::SharedProcess];
+        let all = [Self::Processes, Self::SharedProcess];
         all.into_iter().find(|kind| kind.lease_ms() == lease_ms)
     }
 
     /// Returns the lease with which such a pool subscribes.
     pub const fn lease_ms(self) -> u32 {
-        POOL_LEASE_MS - self as u32
-    }
-
-    /// Returns true if the pool loses its jobs when its connection carries no requests.
-    pub fn is_renewed(self) -> bool {
-        self != Self::Connected
+        LEASE_MS_MAX - 2 - self as u32
     }
 }
 /// Longest wait that can be allowed, in milliseconds: one hour.

@@ -33,7 +33,7 @@ pub const CLEAN_GOODBYE: u32 = 1;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply<'a> {
     /// To a greeting.
-    Welcome(Welcome),
+    Welcome(Box<Welcome>),
     /// To a declaration.
     Declared {
         /// The queue.
@@ -169,7 +169,7 @@ impl<'a> Reply<'a> {
                 let (settlement, verdicts) = Settlement::decode(reader)?;
                 Reply::Settled(settlement, verdicts)
             }
-            Kind::Greet => Reply::Welcome(Welcome::decode(reader.rest())?),
+            Kind::Greet => Reply::Welcome(Welcome::decode(reader.rest())?.into()),
             Kind::Declare => {
                 let (queue, created) = (queue_id(reader)?, reader.u8()?);
                 reader.reserved(7)?;

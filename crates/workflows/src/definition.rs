@@ -27,18 +27,6 @@ const KEEP_MS: u64 = 7 * 86_400_000;
 const PAUSE_MS: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 30_000;
 
-/// The settings of a step that earlier versions refuse, whatever their values are.
-const SINCE_FORMAT_13: [&str; 8] = [
-    "after_failure",
-    "after_timeout",
-    "cancel",
-    "tolerate",
-    "json_items",
-    "priority",
-    "time_limit",
-    "headers",
-];
-
 /// A valid definition.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Definition {
@@ -48,8 +36,6 @@ pub struct Definition {
     pub finished: Option<String>,
     /// Each step follows those that it waits for.
     pub steps: Vec<Step>,
-    /// Whether it has settings that hosts before storage format 13 cannot read.
-    pub needs_format_13: bool,
 }
 
 /// A step. Other steps are named by their index.
@@ -184,14 +170,12 @@ impl Definition {
             return Err("a definition has at most 64 KiB".into());
         }
         let (mut keep_ms, mut finished, mut written) = (KEEP_MS, None, BTreeMap::new());
-        let mut needs_format_13 = false;
         for (name, value) in file::table(text)? {
             let placed = |why| format!("line {}: {name}: {why}", file::line_of(text, &[&name]));
             let string = |value| file::convert::<String>(value).map_err(|why| why.sentence);
             match (name.as_str(), value) {
                 (_, step @ Value::Table(_)) => {
                     check_step_name(&name)?;
-                    needs_format_13 |= SINCE_FORMAT_13.iter().any(|key| step.get(key).is_some());
                     let step: Written = file::convert(step).map_err(|why| {
                         let names: Vec<_> = [&name].into_iter().chain(&why.names).collect();
                         format!("line {}: step '{name}': {why}", file::line_of(text, &names))
@@ -219,18 +203,13 @@ impl Definition {
             ));
         }
         let steps = place(written, time_ms)?;
-        Ok(Self { keep_ms, finished, steps, needs_format_13 })
+        Ok(Self { keep_ms, finished, steps })
     }
 
     /// Returns the queues to which the steps and finished instances go.
     pub fn queues(&self) -> impl Iterator<Item = &str> {
         let steps = self.steps.iter().filter_map(|step| step.work.queue());
         steps.chain(self.finished.as_deref())
-    }
-
-    /// Returns true if a step has `task` or `stop`, which earlier versions cannot read.
-    pub fn has_new_settings(&self) -> bool {
-        self.steps.iter().any(|step| step.task.is_some() || step.stops)
     }
 
     /// Returns true if another step follows the failure of this one.

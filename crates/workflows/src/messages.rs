@@ -37,7 +37,7 @@ const FAILURE_BYTES_MAX: usize = 500;
 const ATTRIBUTE_BYTES: usize = 3;
 const BLOB_BYTES: usize = ATTRIBUTE_BYTES + 16;
 /// Why a step fails whose payload cannot be a blob.
-pub const TOO_LONG: &str = "its message would be longer than 64 KiB";
+const TOO_LONG: &str = "its message would be longer than 64 KiB";
 
 /// Returns true if an instance can have this id.
 pub fn is_id(id: &str) -> bool {

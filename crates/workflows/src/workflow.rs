@@ -215,10 +215,6 @@ pub struct Workflow {
     pub packs: bool,
     /// The record of the instance that the next request [reads](Workflow::read_by).
     pub record: Option<Rc<[u8]>>,
-    /// Whether all hosts can read the [`Origin`] of an instance. Otherwise instances have none.
-    pub stores_origins: bool,
-    /// Whether all hosts can store the payload of a step as a blob. Otherwise such a step fails.
-    pub sends_blobs: bool,
     versions: BTreeMap<u32, Version>,
     instances: BTreeMap<Rc<str>, Instance>,
     /// The finished ones among them by their times: those that cannot be packed, and the others.
@@ -476,7 +472,6 @@ impl Workflow {
     /// Cancels an instance. With `stops`, the steps that workers have begun are stopped too, also
     /// if it was cancelled before. Returns false if it is done or unknown.
     pub fn cancel(&mut self, id: &str, stops: bool, now: Now, record: Recorder<'_>) -> bool {
-        let stops = stops && self.stores_origins;
         let is_cancelled = self.change(id, now, record, |turn| {
             turn.cancel();
             let is_cancelled = turn.instance.status == Status::Cancelled;

@@ -139,7 +139,7 @@ impl Host {
         let partitions = plane.partitions.unwrap_or(PARTITIONS);
         let folder = Folder::open(&path, partitions, (now_ms, random()))?;
         let archive = open_archive(folder, config.sizes, &plane)?;
-        let address = ports.shared[0].address();
+        let address = ports.listeners[0].address();
         let cluster_address = format!("{}:{}", config.name, listener.address().port());
         let own_name = address.ip().is_unspecified().then_some(&config.name);
         let advertised =
@@ -151,7 +151,7 @@ impl Host {
             clients: advertised.unwrap_or_else(|| address.to_string()),
             hosts: config.hosts,
             zone: config.zone,
-            shards: ports.advertised(&plane),
+            shards: plane.shards,
             format: NEWEST_VERSION.into(),
             piece_bytes: PIECE_BYTES,
             run: random()[0],
@@ -310,15 +310,7 @@ fn without_queues(plane: &PlaneConfig) -> PlaneConfig {
         GatewayPorts::Own(_) => GatewayPorts::Own(listen),
         other => other,
     };
-    PlaneConfig {
-        listen,
-        gateway_ports,
-        shard_listen: None,
-        shards: 1,
-        partitions: None,
-        spin_ns: 0,
-        ..plane.clone()
-    }
+    PlaneConfig { listen, gateway_ports, shards: 1, partitions: None, spin_ns: 0, ..plane.clone() }
 }
 
 /// Starts a thread. If it fails, the process ends, so that the other hosts continue without it.

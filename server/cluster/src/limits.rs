@@ -171,3 +171,6 @@ pub const SECRET_BYTES_MIN: usize = 16;
 pub fn buffered_bytes(usual: usize, budget: u64) -> usize {
     (budget / BUFFERED_DIVISOR).clamp(PIECE_BYTES as u64, usual as u64) as usize
 }
+
+/// The storage format of the oldest release whose hosts can be in a cluster with this one.
+pub const OLDEST_PEER_FORMAT: u32 = 13;

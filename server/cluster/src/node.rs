@@ -74,8 +74,8 @@ pub struct NodeConfig {
     pub hosts: Vec<String>,
     /// The `--cluster-zone` of the host.
     pub zone: String,
-    /// Where clients reach each shard of this host.
-    pub shards: Vec<String>,
+    /// The number of shards of this host.
+    pub shards: usize,
     /// Bytes of a checkpoint that are sent at once.
     pub piece_bytes: usize,
     /// The newest version of the storage format that this program knows.

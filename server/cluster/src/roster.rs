@@ -6,7 +6,7 @@
 use crate::limits::MOVE_BYTES_PER_SECOND;
 use crate::placement::{Placement, Replica};
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
-use ringway_shards::storage::format::{GROUPS_VERSION, JOBS_VERSION};
+use ringway_shards::storage::format::GROUPS_VERSION;
 use ringway_shards::storage::groups::Replicas;
 use std::borrow::Cow;
 
@@ -144,11 +144,6 @@ impl Roster {
     /// Returns true if more than half of the voters have a property.
     pub fn has_majority(&self, has: impl Fn(u64) -> bool) -> bool {
         2 * self.voters().filter(|voter| has(voter.id)).count() > self.voters().count()
-    }
-
-    /// Returns true if a member may be unable to read the changes of job control.
-    pub fn has_old_readers(&self) -> bool {
-        self.format < JOBS_VERSION.into()
     }
 
     /// Returns the placements from group 1 on; none unless the cluster is split and has format 11.

@@ -176,7 +176,7 @@ pub struct Report {
     /// Its version of Ringway.
     #[prost(string, tag = 7)]
     pub version: String,
-    /// The address of each of its shards for clients.
+    /// One text for each of its shards. Only their number counts.
     #[prost(string, repeated, tag = 8)]
     pub shards: Vec<String>,
     /// Its [version](ringway_shards::remote::VERSION) of the messages between shards.

@@ -9,7 +9,7 @@ use ringway_requests::words::Ask;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{ITEM_BYTES, Server, read_new};
+use crate::{ITEM_BYTES, Server, control};
 
 /// The consumers that are listed for one connection: those that hold most.
 const CONSUMERS_MAX: usize = 20;
@@ -126,7 +126,7 @@ pub async fn close<S: Server>(server: &S, address: &str) -> Result<(), S::Error>
         return Err(S::refusal(Code::Conflict, sentence.into()));
     };
     let close = Close { peer: found.peer.1, address: found.address };
-    read_new(server, id_of(found.partition), &Ask::Close(close)).await
+    control(server, id_of(found.partition), &Ask::Close(close)).await
 }
 
 /// Passes all items of a list to `keep`, which returns the bytes that it keeps of each.
@@ -137,7 +137,7 @@ async fn visit<S: Server, T: DeserializeOwned>(
 ) -> Result<(), S::Error> {
     let mut next = Some((0, 0));
     while let Some((partition, position)) = next {
-        let page: Listed<T> = read_new(server, id_of(partition), &ask(position)).await?;
+        let page: Listed<T> = control(server, id_of(partition), &ask(position)).await?;
         server.hold(page.items.into_iter().map(&mut keep).sum())?;
         next = page.next;
     }

@@ -10,7 +10,7 @@ use ringway_requests::survey::{FAILURE_GROUP, FailureGroup, Letter, Letters, Let
 use ringway_requests::words::{Ask, Summary};
 use serde::{Deserialize, Serialize};
 
-use crate::{Administered, ITEM_BYTES, Server, control, queues_with, read_new};
+use crate::{Administered, ITEM_BYTES, Server, control, queues_with};
 
 /// The groups that are told apart, and those that are listed.
 const GROUPS_MAX: usize = 10_000;
@@ -164,7 +164,7 @@ impl Pages {
 
     async fn next<S: Server>(&mut self, server: &S) -> Result<Option<LettersPage>, S::Error> {
         let Some((part, ask)) = self.asks.pop() else { return Ok(None) };
-        let page: LettersPage = read_new(server, part, &Ask::DeadLetters(ask.clone())).await?;
+        let page: LettersPage = control(server, part, &Ask::DeadLetters(ask.clone())).await?;
         if (part, ask.blocked, ask.cursor) == (self.whole, false, 0) {
             self.asks.extend(page.parts.iter().map(|part| (QueueId(*part), ask.clone())));
         }

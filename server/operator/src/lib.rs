@@ -64,21 +64,6 @@ async fn control<S: Server, T: DeserializeOwned>(
     server.ask(Request::Control { queue, ask: &to_json(ask) }, document).await
 }
 
-/// Like [`control`] for a request that an earlier version does not understand.
-async fn read_new<S: Server, T: DeserializeOwned>(
-    server: &S,
-    queue: QueueId,
-    ask: &Ask,
-) -> Result<T, S::Error> {
-    control(server, queue, ask).await.map_err(|error| match S::code_of(&error) {
-        Some(Code::InvalidOption | Code::UnknownKind) => S::refusal(
-            Code::Unsupported,
-            "a host runs an earlier version: upgrade all hosts".into(),
-        ),
-        _ => error,
-    })
-}
-
 async fn workflow<S: Server, T: DeserializeOwned>(
     server: &S,
     queue: QueueId,

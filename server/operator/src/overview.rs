@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringway_protocol::Code;
 use ringway_requests::attention::{Cause, Entry, Severity};
 use ringway_requests::survey::{
     QUEUES_MAX, Rank, Ranked, SECTION_MAX, Section, Survey, Surveyed, Totals, id_of,
@@ -10,7 +9,7 @@ use ringway_requests::survey::{
 use ringway_requests::words::Ask;
 use serde::Serialize;
 
-use crate::{ITEM_BYTES, Server, queues_with, read_new};
+use crate::{ITEM_BYTES, Server, control};
 
 /// What needs attention.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -90,14 +89,9 @@ impl Status {
     }
 }
 
-/// Walks over all shards. Hosts of an earlier version give only the names of their queues.
+/// Walks over all shards.
 pub async fn read<S: Server>(server: &S, wanted: &Survey) -> Result<Overview, S::Error> {
-    let mut all = match walk(server, wanted).await {
-        Err(error) if S::code_of(&error) == Some(Code::Unsupported) => {
-            return of_earlier_version(server, wanted).await;
-        }
-        all => all?,
-    };
+    let mut all = walk(server, wanted).await?;
     while let queues @ 1.. = wanted.queues - all.queues.len() as u32
         && all.next.is_some()
     {
@@ -117,7 +111,7 @@ async fn walk<S: Server>(server: &S, wanted: &Survey) -> Result<Overview, S::Err
     let (mut next, mut before, mut is_cut) = (Some((0, 0)), None, false);
     while let Some((partition, position)) = next {
         let ask = Ask::Survey(Survey { position, before, ..wanted.clone() }.into());
-        let page: Surveyed = read_new(server, id_of(partition), &ask).await?;
+        let page: Surveyed = control(server, id_of(partition), &ask).await?;
         all.entries.extend(page.entries);
         all.spare_hosts = all.spare_hosts.or(page.spare_hosts);
         page.causes
@@ -148,19 +142,4 @@ async fn walk<S: Server>(server: &S, wanted: &Survey) -> Result<Overview, S::Err
         sections,
         next,
     })
-}
-
-async fn of_earlier_version<S: Server>(server: &S, wanted: &Survey) -> Result<Overview, S::Error> {
-    let all = queues_with(server, &wanted.prefix, |name| name.contains(&wanted.search)).await?;
-    let totals = Totals { queues: all.len() as u64, ..Totals::default() };
-    let queues = all.into_iter().take(wanted.queues as usize).map(|(name, id)| Ranked {
-        rank: Rank(0, 0, String::new(), 0),
-        name,
-        id: id.0,
-        cause: None,
-    });
-    let text = "A host runs an earlier version, which cannot say what needs attention.";
-    let entry = Entry::new(Cause::Other, "server", text, "Upgrade all hosts");
-    let status = Status::of(vec![entry], BTreeMap::new(), 1);
-    Ok(Overview { status, queues: queues.collect(), totals, ..Overview::default() })
 }

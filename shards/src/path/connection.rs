@@ -29,9 +29,6 @@ use crate::queue::TokenBucket;
 use crate::users::{Gate, Grant, Seat, Trail};
 use crate::world::{BufferSize, Now, Outgoing, Purpose, Token};
 
-#[doc(hidden)]
-pub use crate::old_paths::connection::*;
-
 /// The reason for the end of an unencrypted connection if the plane has certificates.
 pub(crate) const ONLY_ENCRYPTED: Rejection = Rejection::new(
     Code::UnsupportedVersion,

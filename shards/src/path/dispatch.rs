@@ -433,7 +433,7 @@ fn asks_for_page(frame: Frame<'_>) -> bool {
 #[cold]
 fn note_pool<S>(connection: &mut Connection<S>, frame: Frame<'_>) {
     if let Ok(Request::Subscribe(subscribe)) = Request::decode(frame)
-        && PoolKind::of(subscribe.lease_ms).is_some_and(PoolKind::is_renewed)
+        && PoolKind::of(subscribe.lease_ms).is_some()
         && connection.session.is_none()
         && connection.liveness == Liveness::Unwatched
     {

@@ -14,9 +14,6 @@ pub mod perform;
 pub mod reply;
 pub mod routes;
 
-#[doc(hidden)]
-pub use crate::old_paths::path::*;
-
 // These are not in `handoff.rs`, because `tests/ring_models` compiles that file with other rings.
 #[cfg(test)]
 mod handoff_tests;

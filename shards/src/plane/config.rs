@@ -29,9 +29,7 @@ use crate::users::{Audit, User};
 pub struct PlaneConfig {
     /// The plane's one address; port 0 takes a free one.
     pub listen: SocketAddr,
-    /// Where the shards' own ports start; port 0 takes free ones, `None` leaves them out.
-    pub shard_listen: Option<SocketAddr>,
-    /// The host that clients should use instead of the address listened on.
+    /// The name under which clients reach this host of a cluster, if it is not its address.
     pub advertise: Option<String>,
     /// How many shards; at least 1, at most 256.
     pub shards: usize,
@@ -103,10 +101,8 @@ pub struct PlaneConfig {
 
 impl Default for PlaneConfig {
     fn default() -> Self {
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
         Self {
-            listen: any,
-            shard_listen: Some(any),
+            listen: SocketAddr::from(([127, 0, 0, 1], 0)),
             advertise: None,
             shards: affinity::allowed_cpus().map_or(1, |cpus| cpus.len().min(SHARDS_MAX)),
             partitions: None,
@@ -176,7 +172,7 @@ pub(super) fn shard_config(
         shard,
         partitions: config.partitions(),
         listeners: (0..listeners as u32).collect(),
-        shared_listener: (shard == 0).then_some(config.shard_listen.is_some().into()),
+        shared_listener: (shard == 0).then_some(0),
         certificates: config.certificates.clone(),
         gateway_ports,
         connections_max: connections_max(config).div_ceil(config.shards),

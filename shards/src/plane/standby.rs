@@ -118,8 +118,7 @@ impl Standby {
         hosts: &Hosts,
     ) -> Result<(Plane, Vec<Remote>), StartError> {
         let restored = self.finish()?;
-        let counts = Vec::from_iter(hosts.addresses.iter().map(Vec::len));
-        let partitions = Partitions::across(self.partitions(), &counts);
+        let partitions = Partitions::across(self.partitions(), &hosts.shards);
         Ok(self.lead_as(restored, proposers, (hosts, partitions)))
     }
 
@@ -144,7 +143,7 @@ impl Standby {
         let first_id_number = first_id_number();
         let (known, mut plane) = (Known::of_all(&mut restored), self.starting.plane);
         let (mut places, mut remotes) = (Vec::new().into_iter(), Vec::new());
-        if hosts.addresses.len() > 1 || partitions.is_split() {
+        if hosts.shards.len() > 1 || partitions.is_split() {
             let doorbells: Vec<_> = plane.shards.iter().map(|it| it.doorbell.clone()).collect();
             let all = remote::connect(hosts, partitions, (&doorbells, &plane.users));
             all.1.iter().for_each(|remote| remote.inlet.assume(&known.held));

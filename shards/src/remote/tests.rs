@@ -27,8 +27,11 @@ impl Host {
         let quotas = Quotas::new(&names.iter().map(quota).collect::<Vec<_>>(), 16).expect("valid");
         let users: Vec<_> = names.iter().map(user).collect();
         let registry = Registry::new(Some(&users), quotas).expect("valid");
-        let addresses = COUNTS.map(|count| vec![String::new(); count]).to_vec();
-        let hosts = Hosts { addresses, here, wakers: vec![Waker::noop().clone(); COUNTS.len()] };
+        let hosts = Hosts {
+            shards: COUNTS.to_vec(),
+            here,
+            wakers: vec![Waker::noop().clone(); COUNTS.len()],
+        };
         let doorbell = |_| Arc::new(Doorbell::new().expect("an eventfd"));
         let doorbells: Vec<_> = (0..COUNTS[here]).map(doorbell).collect();
         let users = registry.table();

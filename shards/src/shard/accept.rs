@@ -1,9 +1,8 @@
 //! Accepts connections. Each one is assigned to a shard, or refused with a reason.
 //!
 //! Shard 0 accepts connections at the plane's shared address and distributes them over all shards
-//! in turn. Every shard also accepts connections at its own address, and serves them itself. A
-//! greeting can then ask for another shard. That is the only moment at which a connection moves,
-//! since it has no requests, subscriptions or replies yet.
+//! in turn. A greeting can then ask for another shard. That is the only moment at which a
+//! connection moves, since it has no requests, subscriptions or replies yet.
 //!
 //! Each accept operation accepts one connection. So a turn gets few new connections, however many
 //! clients connect. The remaining connections wait in the kernel's backlog, as they do while a

@@ -1,7 +1,7 @@
 //! Ends the connection of a pool that is frozen, so that its jobs return.
 //!
 //! The kernel of a frozen process still answers, so the open socket proves nothing. A pool that
-//! subscribes with a [renewed lease](PoolKind::is_renewed) has to send a request now and then.
+//! subscribes as a [pool](PoolKind) has to send a request now and then.
 
 #[cfg(doc)]
 use ringway_protocol::options::PoolKind;

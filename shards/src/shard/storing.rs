@@ -12,7 +12,6 @@ use ringway_queue::limits::TIDY_NS;
 
 use super::{Life, Shard, ShardConfig, read_clocks};
 use crate::limits::{LOG_START_BYTES, QUIET_BYTES_MAX, RELEASED_BYTES_MIN};
-use crate::path::dispatch::Reception;
 use crate::path::operations::among::{Change, Part};
 use crate::path::perform::Performer;
 use crate::queue::ids::NS_PER_NUMBER;
@@ -278,11 +277,10 @@ impl<W: World> Shard<W> {
     /// partitions that it runs in that plane, and has no gateway yet. Also returns the other ones.
     pub(crate) fn moved_to(self, place: Place<W::Socket>) -> (Self, Bundle) {
         let Self { world, config, performer, lanes, .. } = self;
-        let Place { partitions, addresses, handoffs, stats } = place;
+        let Place { partitions, handoffs, stats } = place;
         let (before, number) = (config.shard, handoffs.local().start + config.shard);
         stats[number].cpu.set(performer.stats().cpu.get());
-        let reception = Reception { addresses, ..config.reception };
-        let config = ShardConfig { shard: number, partitions, reception, ..config };
+        let config = ShardConfig { shard: number, partitions, ..config };
         let mut shard = Self::new(config, world, handoffs, stats);
         let rest = shard.performer.stores.adopt(number, (performer.stores, before));
         (shard.lanes, shard.performer.data_created_ms) = (lanes, performer.data_created_ms);

@@ -41,11 +41,11 @@ pub const OUTLINED_VERSION: u16 = 5;
 /// The first version in which the log files of a single host have changes for series.
 pub const SERIES_VERSION: u16 = 6;
 /// The first version with the changes and record attributes of job control.
-pub const JOBS_VERSION: u16 = crate::queue::journal::JOBS_FORMAT;
+pub const JOBS_VERSION: u16 = 7;
 /// The first version whose extents have blocks.
 pub const BLOCKS_VERSION: u16 = 8;
 /// The first version with the attempts of pools, the labels of outcomes, and owners.
-pub const OWNERS_VERSION: u16 = crate::queue::journal::OWNERS_FORMAT;
+pub const OWNERS_VERSION: u16 = 9;
 /// The first version with the files of a [split cluster](super::groups).
 pub const GROUPS_VERSION: u16 = 10;
 /// The first version in which a host of a split cluster has only some of the groups.
@@ -53,7 +53,7 @@ pub const PLACED_VERSION: u16 = 11;
 /// The first version in which the roster has the names that each group may have bound.
 pub const TOPICS_VERSION: u16 = 12;
 /// The first version with the changes from 60 on.
-pub const AGEING_VERSION: u16 = crate::queue::journal::AGEING_FORMAT;
+pub const AGEING_VERSION: u16 = 13;
 /// The first version with the contents of remembered messages.
 pub const CONTENTS_VERSION: u16 = crate::queue::journal::CONTENTS_FORMAT;
 /// The version in which all files but the settings are written.

@@ -43,6 +43,3 @@ pub mod writer;
 
 pub use self::error::{StorageError, Unfit};
 pub use crate::queue::checksum;
-
-#[doc(hidden)]
-pub use crate::old_paths::storage::*;

@@ -86,7 +86,7 @@ fn a_thousand_long_messages_allocate_next_to_nothing() {
     let plane = crate::plane();
     let (content, mut record) = (vec![7; MESSAGE_BYTES], Vec::new());
     for shard in [0, 1] {
-        let mut client = Client::connect(plane.shard_addresses()[0]);
+        let mut client = Client::connect(&plane, 0);
         let queue = client.queue_on(shard, "long");
         let mut peer = Peer { client, out: Vec::with_capacity(1 << 20) };
         (0..50).for_each(|_| peer.pass(queue, &content, &mut record));

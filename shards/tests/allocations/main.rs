@@ -7,7 +7,7 @@ mod blobs;
 mod messages;
 mod operations;
 
-use ringway_protocol::greeting::Greet;
+use ringway_protocol::greeting::{Greet, stream_for};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::name::partition_of;
 use ringway_protocol::request::Take;
@@ -19,7 +19,7 @@ use ringway_shards::stats::ShardStats;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use std::alloc::System;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -85,13 +85,16 @@ struct Client {
 }
 
 impl Client {
-    fn connect(address: SocketAddr) -> Self {
-        let socket = TcpStream::connect(address).expect("the plane listens");
+    fn connect(plane: &Plane, shard: usize) -> Self {
+        let socket = TcpStream::connect(plane.address()).expect("the plane listens");
         socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a valid timeout");
         socket.set_nodelay(true).expect("TCP");
         let received = vec![0; 1 << 20].into_boxed_slice();
         let mut client = Self { socket, received, length: 0 };
-        client.ask(Request::Greet(Greet::new(b"")), |reply| {
+        let mut greeting = Vec::new();
+        Request::Greet(Greet::new(b"")).encode(stream_for(Some(shard as u16)), 1, &mut greeting);
+        client.say(&greeting);
+        client.read(|reply| {
             assert!(matches!(reply, Reply::Welcome(_)), "{reply:?}");
         });
         client

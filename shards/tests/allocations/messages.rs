@@ -93,7 +93,7 @@ fn put_take_and_ack_allocate_nothing_of_their_own_after_warm_up() {
     let plane = plane();
     let mut peers: Vec<Peer> = (0..CONNECTIONS)
         .map(|number| {
-            let client = Client::connect(plane.shard_addresses()[number % 2]);
+            let client = Client::connect(&plane, number % 2);
             Peer::new(client, number, number / 2 % 2)
         })
         .collect();

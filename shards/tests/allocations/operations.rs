@@ -109,7 +109,7 @@ fn for_good(queue: QueueId) -> Request<'static> {
 fn operations_allocate_nothing_after_warm_up() {
     let _alone = alone();
     let plane = plane();
-    let client = |number: usize| Client::connect(plane.shard_addresses()[number % 2]);
+    let client = |number: usize| Client::connect(&plane, number % 2);
     let mut peers: Vec<_> = (0..PEERS).map(|number| Peer::new(client(number), number)).collect();
     let most = u64::from(ROUNDS) * PEERS as u64 * ALLOCATIONS_PER_ROUND_MAX;
     expect_clean(most, || {

@@ -29,15 +29,6 @@ fn fifty_connections_differ_by_at_most_one_on_any_number_of_shards() {
     }
 }
 
-#[test]
-fn a_shard_keeps_what_arrives_on_its_own_address() {
-    let plane = process::plane(|config| config.shards = 4);
-    let own = plane.shard_addresses()[2];
-    let peers: Vec<_> = (0..10).map(|_| Peer::silent(own)).collect();
-    let counts = || plane.stats().iter().map(|stats| stats.connections.get()).collect::<Vec<_>>();
-    waiting::until("all are on the third shard", || counts() == [0, 0, peers.len() as u64, 0]);
-}
-
 /// More connections than a turn can serve and close: none waits for a request of another.
 #[test]
 fn a_crowd_that_asks_and_goes_at_once_is_answered_and_closed_in_turn() {

@@ -1,10 +1,10 @@
 //! Peers that reset, or end, in the middle of a frame.
 
-use crate::peer::{Peer, put_of};
+use crate::peer::{Peer, Route, put_of, routes};
 use crate::process::{self, Base};
 use ringway_protocol::{QueueId, Reply};
 use socket2::SockRef;
-use std::net::{Shutdown, SocketAddr};
+use std::net::Shutdown;
 use std::time::Duration;
 
 /// Peers of each kind on each shard.
@@ -34,10 +34,10 @@ fn break_off(mut peer: Peer, put: &[u8], length: usize, end: End) {
     }
 }
 
-fn break_off_in_many_places(address: SocketAddr, queue: QueueId) {
+fn break_off_in_many_places(route: Route, queue: QueueId) {
     let put = put_of(queue, &[7; 40_000]);
     for end in [End::Reset, End::Fin] {
-        let peers: Vec<_> = (0..PEERS).map(|_| Peer::connect(address)).collect();
+        let peers: Vec<_> = (0..PEERS).map(|_| Peer::connect(route)).collect();
         for (number, peer) in peers.into_iter().enumerate() {
             // In the header, at its end, in the prefix, in a record, one byte before the end.
             let lengths = [1, 15, 16, 17, 33, 20_000, put.len() - 1];
@@ -52,13 +52,13 @@ fn a_frame_that_breaks_off_has_no_effect() {
         let plane = process::plane(|_| ());
         let mut neighbour = Peer::connect(plane.address());
         let base = Base::of(&plane);
-        for address in plane.shard_addresses() {
+        for route in routes(&plane) {
             for shard in [0, 1] {
                 let queue = neighbour.declare_on(shard, "broken");
-                break_off_in_many_places(*address, queue);
+                break_off_in_many_places(route, queue);
                 neighbour.is_served();
                 // Whole frames before the one that breaks off do have their effect.
-                let mut peer = Peer::connect(*address);
+                let mut peer = Peer::connect(route);
                 peer.say(&put_of(queue, b"whole"));
                 peer.say(&put_of(queue, b"half")[..20]);
                 peer.socket.shutdown(Shutdown::Write).expect("it is open");

@@ -1,6 +1,6 @@
 //! A greeting that does not come, and a frame that does not end.
 
-use crate::peer::{Peer, greeting, put_of};
+use crate::peer::{Peer, greeting, put_of, routes};
 use crate::process::{self, Base};
 use ringway_protocol::Code;
 use std::time::{Duration, Instant};
@@ -21,13 +21,13 @@ fn who_is_too_slow_is_told_so_and_dismissed() {
         let base = Base::of(&plane);
         let started = Instant::now();
         let mut slow = Vec::new();
-        for address in plane.shard_addresses() {
-            slow.push(("silence", GREETING_MS, Peer::silent(*address)));
-            let mut half = Peer::silent(*address);
+        for route in routes(&plane) {
+            slow.push(("silence", GREETING_MS, Peer::silent(plane.address())));
+            let mut half = Peer::silent(plane.address());
             half.say(&greeting()[..20]);
             slow.push(("half a greeting", GREETING_MS, half));
             for length in [1, 16, 500] {
-                let mut begun = Peer::connect(*address);
+                let mut begun = Peer::connect(route);
                 begun.say(&put_of(queue, &[0; 1000])[..length]);
                 slow.push(("a frame that was begun", FRAME_MS, begun));
             }

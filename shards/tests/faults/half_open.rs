@@ -3,7 +3,7 @@
 //! In a network namespace of its own, packets to the peers' address are dropped by a route: the
 //! peers' sockets stay open, and nothing of what the plane sends arrives or is answered.
 
-use crate::peer::{Peer, take_of};
+use crate::peer::{Peer, Route, routes, take_of};
 use crate::process::{self, Base};
 use crate::waiting;
 use ringway_protocol::Request;
@@ -27,11 +27,11 @@ fn run(command: &[&str]) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(said()) }
 }
 
-fn connect_from_far(address: SocketAddr) -> Peer {
+fn connect_from_far(Route { address, shard }: Route) -> Peer {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a descriptor is left");
     socket.bind(&SocketAddr::from((FAR, 0)).into()).expect("all of 127/8 is ours");
     socket.connect(&address.into()).expect("the plane listens");
-    Peer::over(socket.into()).greeted()
+    Peer::over(socket.into()).greeted_as(b"", shard)
 }
 
 #[ignore = "needs ip and network namespaces"]
@@ -51,7 +51,7 @@ fn a_peer_that_vanishes_is_found_by_the_heartbeat() {
 fn vanish() {
     run(&LOOPBACK_UP).expect("it worked a moment ago");
     let plane = process::plane(|config| config.heartbeat_ms = HEARTBEAT.as_millis() as u64);
-    let addresses = plane.shard_addresses();
+    let addresses = routes(&plane);
     let mut neighbour = Peer::connect(addresses[0]);
     let queues = [0, 1].map(|shard| {
         ["leased", "waited", "promised"].map(|name| neighbour.declare_on(shard, name))

@@ -1,6 +1,6 @@
 //! How much one connection may ask for at a time: requests in flight, and bytes promised to waits.
 
-use crate::peer::{Peer, encoded, take_of};
+use crate::peer::{Peer, encoded, routes, take_of};
 use crate::process;
 use crate::waiting;
 use ringway_protocol::request::{Put, Take};
@@ -23,7 +23,7 @@ fn requests_over_the_limit_wait_until_others_are_answered() {
             let mut neighbour = Peer::connect(plane.address());
             for shard in [0, 1] {
                 let queue = neighbour.declare_on(shard, "waits");
-                let mut peer = Peer::connect(plane.shard_addresses()[0]);
+                let mut peer = Peer::connect(routes(&plane)[0]);
                 let mut bytes = Vec::new();
                 for number in 0..REQUESTS {
                     bytes.extend(encoded(Request::Take(take_of(queue, 60_000, 0)), number));
@@ -63,7 +63,7 @@ fn waits_that_promise_too_much_are_refused() {
         for shard in [0, 1] {
             let queue = neighbour.declare_on(shard, "promises");
             let wide = Request::Take(Take { bytes_max, ..take_of(queue, 60_000, 0) });
-            let mut peer = Peer::connect(plane.shard_addresses()[0]);
+            let mut peer = Peer::connect(routes(&plane)[0]);
             for number in 0..=waits {
                 peer.say(&encoded(wide, number));
             }
@@ -89,7 +89,7 @@ const TOO_MANY_TO_HOLD: u32 = 9_000;
 
 /// A peer that waits at a queue, and has sent more behind that than is read of it.
 fn held_back(plane: &Plane, queue: QueueId) -> Peer {
-    let mut peer = Peer::connect(plane.shard_addresses()[0]);
+    let mut peer = Peer::connect(routes(plane)[0]);
     let mut bytes = Vec::new();
     for number in 0..REQUESTS {
         bytes.extend(encoded(Request::Take(take_of(queue, 60_000, 0)), number));
@@ -161,7 +161,7 @@ fn a_connection_that_puts_too_fast_is_refused_until_its_time_has_come() {
     process::alone(name, &[], || {
         let plane = process::plane(|config| config.connection_puts_max = 100);
         for shard in [0, 1] {
-            let mut fast = Peer::connect(plane.shard_addresses()[0]);
+            let mut fast = Peer::connect(routes(&plane)[0]);
             let queue = fast.declare_on(shard, "paced");
             // A batch goes as a whole, and has to be paid for: this one with half a minute.
             assert_eq!(put_many(&mut fast, queue, 3_000), Code::Ok);
@@ -170,7 +170,7 @@ fn a_connection_that_puts_too_fast_is_refused_until_its_time_has_come() {
             }
             // Whatever puts nothing is served, and other connections have a pace of their own.
             assert_eq!(fast.drain(queue).len(), 3_000, "what was refused is not stored");
-            let mut other = Peer::connect(plane.shard_addresses()[0]);
+            let mut other = Peer::connect(routes(&plane)[0]);
             assert_eq!(put_many(&mut other, queue, 30), Code::Ok);
             waiting::until("the next put is accepted", || {
                 put_many(&mut other, queue, 1) == Code::Ok

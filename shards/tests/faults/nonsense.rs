@@ -1,7 +1,7 @@
 //! Bytes that are no frames, and frames that mean
 //! nothing.
 
-use crate::peer::{Peer, greeting, put_of};
+use crate::peer::{Peer, greeting, put_of, routes};
 use crate::process::{self, Base};
 use crate::waiting;
 use ringway_protocol::limits::{FRAME_BYTES_MAX, GREETING_BYTES_MAX};
@@ -70,7 +70,7 @@ fn nonsense_ends_its_own_connection_with_a_reason() {
         let plane = process::plane(|_| ());
         let mut neighbour = Peer::connect(plane.address());
         let base = Base::of(&plane);
-        let address = plane.shard_addresses()[0];
+        let address = routes(&plane)[0];
         // Of both shards: what is wrong is found where it arrives, or where the queue lives.
         for shard in [0, 1] {
             let queue = neighbour.declare_on(shard, "sense");
@@ -81,7 +81,7 @@ fn nonsense_ends_its_own_connection_with_a_reason() {
                 neighbour.is_served();
             }
             for (why, bytes, code) in strangers(queue) {
-                let mut peer = Peer::silent(address);
+                let mut peer = Peer::silent(plane.address());
                 peer.say(&bytes);
                 peer.expect_dismissal(code, why);
             }
@@ -98,7 +98,7 @@ fn a_frame_that_can_be_skipped_is_refused_and_its_connection_lives() {
         &[],
         || {
             let plane = process::plane(|_| ());
-            let mut peer = Peer::connect(plane.shard_addresses()[0]);
+            let mut peer = Peer::connect(routes(&plane)[0]);
             let open = header(Kind::Open as u8, 0).encode().to_vec();
             let mut cases = vec![(open, Code::InvalidName), (greeting(), Code::InvalidOption)];
             for shard in [0, 1] {
@@ -156,7 +156,7 @@ fn misfits(queue: QueueId) -> Vec<(String, Vec<u8>)> {
 #[test]
 fn a_wrong_body_of_any_kind_refuses_its_request_alone() {
     let plane = process::plane(|_| ());
-    let mut peer = Peer::connect(plane.shard_addresses()[0]);
+    let mut peer = Peer::connect(routes(&plane)[0]);
     for shard in [0, 1] {
         let queue = peer.declare_on(shard, "misfits");
         for (why, bytes) in misfits(queue) {

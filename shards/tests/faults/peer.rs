@@ -4,7 +4,7 @@
 #[path = "../plane/peer.rs"]
 mod client;
 
-pub use client::{PATIENCE, Peer, Received, name_on};
+pub use client::{PATIENCE, Peer, Received, Route, name_on, routes};
 
 use ringway_protocol::greeting::Greet;
 use ringway_protocol::reply::SHARD_COLUMNS;

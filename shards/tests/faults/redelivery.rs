@@ -1,6 +1,6 @@
 //! An acknowledgement that never arrives, and a message that no consumer can use.
 
-use crate::peer::{Peer, name_on, take_of};
+use crate::peer::{Peer, name_on, routes, take_of};
 use crate::process;
 use ringway_protocol::reply::Settlement;
 use ringway_protocol::request::{BACK_OFF, Range, Take, encode_nack, encode_settle};
@@ -88,7 +88,7 @@ fn a_message_whose_acknowledgement_is_lost_comes_again_and_says_so() {
         for (shard, answers) in [(0, false), (1, false), (0, true), (1, true)] {
             let (_, queue) = declare(&mut neighbour, shard, QueueOptions::default());
             neighbour.put(queue, &[b"task"]);
-            let mut consumer = Peer::connect(plane.shard_addresses()[0]);
+            let mut consumer = Peer::connect(routes(&plane)[0]);
             let short = take_of(queue, 0, LEASE_MS);
             let since = Instant::now();
             let got = take_with(&mut consumer, short).expect("a message");
@@ -121,7 +121,7 @@ fn a_poison_message_becomes_a_dead_letter_and_blocks_nobody() {
     process::alone(name, &[], || {
         let plane = process::plane(|_| ());
         for shard in [0, 1] {
-            let mut peer = Peer::connect(plane.shard_addresses()[0]);
+            let mut peer = Peer::connect(routes(&plane)[0]);
             let (deliveries_max, backoff_ms) = (DELIVERIES_MAX, 50);
             let options = QueueOptions { deliveries_max, backoff_ms, ..QueueOptions::default() };
             let (name, queue) = declare(&mut peer, shard, options);
@@ -193,7 +193,7 @@ fn a_consumer_that_needs_longer_says_so_and_loses_nothing() {
     process::alone(name, &[], || {
         let plane = process::plane(|_| ());
         for shard in [0, 1] {
-            let mut peer = Peer::connect(plane.shard_addresses()[0]);
+            let mut peer = Peer::connect(routes(&plane)[0]);
             let (_, queue) = declare(&mut peer, shard, QueueOptions::default());
             peer.put(queue, &[b"long task"]);
             let short = take_of(queue, 0, LEASE_MS);

@@ -1,7 +1,7 @@
 //! A peer that sends requests and reads no replies: only its own connection stops, and no message
 //! is lost.
 
-use crate::peer::{Peer, encoded, put_of, take_of};
+use crate::peer::{Peer, encoded, put_of, routes, take_of};
 use crate::process::{self};
 use crate::waiting;
 use ringway_protocol::request::{Subscribe, Take};
@@ -26,7 +26,7 @@ fn ask_without_reading(
     requests: impl Fn(u32) -> Vec<u8> + Send + 'static,
     check: impl Fn(Reply<'_>),
 ) {
-    let mut peer = Peer::connect(plane.shard_addresses()[0]);
+    let mut peer = Peer::connect(routes(plane)[0]);
     let before = process::resident();
     let socket: TcpStream = peer.socket.try_clone().expect("a descriptor is left");
     let writer = std::thread::spawn(move || {
@@ -63,7 +63,7 @@ fn ask_without_reading(
 fn echoes_that_nobody_reads() {
     process::alone("slow_reader::echoes_that_nobody_reads", &[], || {
         let plane = process::plane(|_| ());
-        let mut neighbour = Peer::connect(plane.shard_addresses()[0]);
+        let mut neighbour = Peer::connect(routes(&plane)[0]);
         let body = vec![0xa5; REPLY_BYTES];
         let expected = body.clone();
         ask_without_reading(
@@ -79,7 +79,7 @@ fn echoes_that_nobody_reads() {
 fn deliveries_that_nobody_reads() {
     process::alone("slow_reader::deliveries_that_nobody_reads", &[], || {
         let plane = process::plane(|_| ());
-        let mut neighbour = Peer::connect(plane.shard_addresses()[0]);
+        let mut neighbour = Peer::connect(routes(&plane)[0]);
         for shard in [0, 1] {
             let queue = neighbour.declare_on(shard, "unread");
             // 128 MiB that the takes below may deliver; they are there before the count begins.
@@ -111,8 +111,8 @@ fn deliveries_that_nobody_reads() {
 fn who_takes_nothing_for_two_heartbeats_is_closed() {
     process::alone("slow_reader::who_takes_nothing_for_two_heartbeats_is_closed", &[], || {
         let plane = process::plane(|config| config.heartbeat_ms = 1_000);
-        let mut neighbour = Peer::connect(plane.shard_addresses()[0]);
-        let mut peer = Peer::connect(plane.shard_addresses()[0]);
+        let mut neighbour = Peer::connect(routes(&plane)[0]);
+        let mut peer = Peer::connect(routes(&plane)[0]);
         let echo = encoded(Request::Echo(&[0xa5; REPLY_BYTES]), 1);
         let sent = (0..REPLIES).try_for_each(|_| peer.socket.write_all(&echo));
         assert!(sent.is_err(), "it is owed 128 MiB and still there");
@@ -133,7 +133,7 @@ fn deliveries(peer: &mut Peer, queue: QueueId) -> (u64, u64) {
 fn pushes_that_nobody_reads() {
     process::alone("slow_reader::pushes_that_nobody_reads", &[], || {
         let plane = process::plane(|_| ());
-        let mut neighbour = Peer::connect(plane.shard_addresses()[0]);
+        let mut neighbour = Peer::connect(routes(&plane)[0]);
         for shard in [0, 1] {
             let queue = neighbour.declare_on(shard, "unread");
             let put = put_of(queue, &[0x5a; REPLY_BYTES]);
@@ -142,7 +142,7 @@ fn pushes_that_nobody_reads() {
                 neighbour.next();
             }
             let before = process::resident();
-            let mut peer = Peer::connect(plane.shard_addresses()[0]);
+            let mut peer = Peer::connect(routes(&plane)[0]);
             let subscribed = peer.ask(Request::Subscribe(Subscribe {
                 queue,
                 group: GroupId::DEFAULT,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::peer::Peer;
+use crate::peer::{Peer, routes};
 use crate::process;
 use crate::waiting;
 use ringway_protocol::Code;
@@ -19,9 +19,8 @@ fn one_more_than_the_plane_may_have_hears_so() {
 #[test]
 fn one_shard_may_have_all_connections_of_the_plane() {
     let plane = process::plane(|config| config.connections_max = 4);
-    let &[first, second] = plane.shard_addresses() else { panic!("it has two shards") };
-    let mut peers: Vec<Peer> = (0..4).map(|_| Peer::connect(second)).collect();
-    Peer::silent(first).expect_dismissal(Code::TooManyConnections, "the fifth of four");
+    let mut peers: Vec<Peer> = (0..4).map(|_| Peer::connect(routes(&plane)[1])).collect();
+    Peer::silent(plane.address()).expect_dismissal(Code::TooManyConnections, "the fifth of four");
     peers.iter_mut().for_each(Peer::is_served);
 }
 
@@ -56,7 +55,7 @@ fn more_than_a_port_takes_a_second_wait_and_are_welcome() {
     let plane = process::plane(|config| config.connects_max = RATE);
     let started = Instant::now();
     let peers: Vec<Peer> = (0..=RATE).map(|_| Peer::silent(plane.address())).collect();
-    peers.into_iter().map(Peer::greeted).for_each(|mut peer| peer.is_served());
+    peers.into_iter().map(|it| it.greeted_as(b"", None)).for_each(|mut peer| peer.is_served());
     // A tenth of a second's may come at once.
     let least = Duration::from_millis(850);
     assert!(started.elapsed() >= least, "{RATE} a second came in {:?}", started.elapsed());

@@ -1,6 +1,6 @@
 //! Names that reach every queue bound to a pattern: bound on one shard, published on any.
 
-use crate::peer::{Peer, batch, name_on, plane};
+use crate::peer::{Peer, batch, name_on, plane, routes};
 use ringway_protocol::pattern::Pattern;
 use ringway_protocol::request::{Binding, Publish};
 use ringway_protocol::{Code, QueueId, Records, Reply, Request, record};
@@ -40,8 +40,7 @@ pub fn publish(peer: &mut Peer, name: &str, payload: &[u8]) -> (u32, u32, u32) {
 fn what_is_published_on_any_shard_lands_in_every_queue_that_is_bound() {
     for shards in [1, 2, 4] {
         let plane = plane(shards);
-        let mut peers: Vec<_> =
-            plane.shard_addresses().iter().map(|at| Peer::connect(*at)).collect();
+        let mut peers: Vec<_> = routes(&plane).iter().map(|at| Peer::connect(*at)).collect();
         let queues: Vec<_> =
             (0..shards).map(|shard| peers[0].declare(&name_on((shard, shards), "bound"))).collect();
         for (number, queue) in queues.iter().enumerate() {
@@ -80,8 +79,8 @@ fn a_publish_sees_the_bindings_that_its_connection_asked_for_before() {
     let records = Records::parse(&bytes, 1).expect("a record");
     let pattern = Pattern::new("pipelined.>").expect("a valid pattern");
     let publish = Request::Publish(Publish { name: "pipelined.name", records });
-    for address in plane.shard_addresses() {
-        let mut peer = Peer::connect(*address);
+    for route in routes(&plane) {
+        let mut peer = Peer::connect(route);
         for shard in [0, 1] {
             let queue = peer.declare(&name_on((shard, 2), "pipelined"));
             for _ in 0..50 {
@@ -101,7 +100,7 @@ fn a_publish_sees_the_bindings_that_its_connection_asked_for_before() {
 #[test]
 fn a_queue_that_is_deleted_takes_its_bindings_with_it() {
     let plane = plane(2);
-    let mut peers: Vec<_> = plane.shard_addresses().iter().map(|at| Peer::connect(*at)).collect();
+    let mut peers: Vec<_> = routes(&plane).iter().map(|at| Peer::connect(*at)).collect();
     for shard in [0, 1] {
         for asker in [0, 1] {
             let queue = peers[asker].declare(&name_on((shard, 2), "short-lived"));
@@ -146,7 +145,7 @@ fn a_queue_that_refuses_does_not_stop_the_others() {
 #[test]
 fn bindings_are_listed_page_by_page_on_every_shard_alike() {
     let plane = plane(2);
-    let mut peers: Vec<_> = plane.shard_addresses().iter().map(|at| Peer::connect(*at)).collect();
+    let mut peers: Vec<_> = routes(&plane).iter().map(|at| Peer::connect(*at)).collect();
     let queues = [0, 1].map(|shard| peers[0].declare(&name_on((shard, 2), "listed")));
     for number in 0..10 {
         assert!(bind(&mut peers[number % 2], queues[number / 5], &format!("token.{number}.>")));
@@ -200,7 +199,7 @@ fn publishes_that_wait_for_their_turn_keep_their_order() {
     const QUEUES: usize = 64;
     const PUBLISHES: u32 = 30;
     let plane = plane(2);
-    let mut peer = Peer::connect(plane.shard_addresses()[0]);
+    let mut peer = Peer::connect(routes(&plane)[0]);
     let queues: Vec<_> = (0..QUEUES).map(|it| peer.declare(&format!("wide-{it}"))).collect();
     for queue in &queues {
         assert!(bind(&mut peer, *queue, "wide"));

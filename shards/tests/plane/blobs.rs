@@ -1,7 +1,7 @@
 //! Messages over 64 KiB over real sockets: up, through a queue and down again, from the queue's own
 //! shard and from another one.
 
-use crate::peer::{Peer, Received, name_on, plane, take};
+use crate::peer::{Peer, Received, name_on, plane, routes, take};
 use crate::spread::figure;
 use crate::waiting::reaches;
 use ringway_protocol::request::{Download, Move, Publish, Put, Range, Upload, encode_nack};
@@ -103,13 +103,13 @@ fn five_mebibytes_go_through_a_queue_and_leave_nothing() {
     const LENGTH: usize = (5 << 20) + 4321;
     let (plane, content) = (plane(2), content(LENGTH));
     for (from, to) in [(0, 0), (0, 1), (1, 0)] {
-        let mut peer = Peer::connect(plane.shard_addresses()[from]);
+        let mut peer = Peer::connect(routes(&plane)[from]);
         let queue = peer.declare(&name_on((to, 2), "long"));
         let before = held(&mut peer, queue);
         let blob = upload(&mut peer, queue, &content);
         assert!((LENGTH as u64..LENGTH as u64 + 4096).contains(&held(&mut peer, queue)));
         assert_eq!(put(&mut peer, queue, blob, LENGTH as u64).code(), Code::Ok);
-        let mut reader = Peer::connect(plane.shard_addresses()[1 - from]);
+        let mut reader = Peer::connect(routes(&plane)[1 - from]);
         let (lease, named, length) = take_one(&mut reader, queue);
         assert_eq!((named, length), (blob, LENGTH as u64));
         assert!(download(&mut reader, queue, named, length) == content, "every byte came back");
@@ -123,7 +123,7 @@ fn five_mebibytes_go_through_a_queue_and_leave_nothing() {
 #[test]
 fn an_interrupted_upload_goes_on_over_another_connection() {
     let (plane, content) = (plane(2), content(500_000));
-    let mut peer = Peer::connect(plane.shard_addresses()[0]);
+    let mut peer = Peer::connect(routes(&plane)[0]);
     let queue = peer.declare(&name_on((1, 2), "broken"));
     let total = content.len() as u64;
     let first = Upload { queue, blob: BlobId::NONE, offset: 0, total, bytes: &content[..CHUNK] };
@@ -138,7 +138,7 @@ fn an_interrupted_upload_goes_on_over_another_connection() {
     };
     peer.say(&[chunk(1), chunk(2)[..CHUNK / 2].to_vec()].concat());
     drop(peer);
-    let mut peer = Peer::connect(plane.shard_addresses()[1]);
+    let mut peer = Peer::connect(routes(&plane)[1]);
     let ask = Upload { queue, blob, offset: 0, total, bytes: &[] };
     let (_, length) = uploaded(&peer.ask(Request::Upload(ask)));
     assert!((CHUNK..3 * CHUNK).contains(&(length as usize)));
@@ -204,7 +204,7 @@ fn a_published_blob_reaches_the_queues_of_its_shard() {
 #[test]
 fn full_queues_and_spread_ones_refuse_an_upload() {
     let plane = plane(2);
-    let mut peer = Peer::connect(plane.shard_addresses()[1]);
+    let mut peer = Peer::connect(routes(&plane)[1]);
     let mut declare = |name: &str, options| match peer
         .ask(Request::Declare { name, options: Some(options) })
         .reply()
@@ -229,7 +229,7 @@ fn full_queues_and_spread_ones_refuse_an_upload() {
 #[test]
 fn a_dead_letter_keeps_its_blob_until_its_queue_goes() {
     let plane = plane(2);
-    let mut peer = Peer::connect(plane.shard_addresses()[0]);
+    let mut peer = Peer::connect(routes(&plane)[0]);
     let name = name_on((1, 2), "fails");
     let queue = peer.declare(&name);
     let blob = upload(&mut peer, queue, &content(300_000));

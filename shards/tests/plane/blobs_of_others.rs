@@ -3,7 +3,6 @@
 
 use crate::blobs::{content, is_there, put, take_one, upload};
 use crate::peer::{Peer, name_on};
-use ringway_protocol::greeting::Greet;
 use ringway_protocol::request::{Publish, Upload};
 use ringway_protocol::{Attribute, Code, QueueId, Records, Reply, Request, record};
 use ringway_shards::plane::{Plane, PlaneConfig};
@@ -36,10 +35,7 @@ fn guarded() -> Plane {
 }
 
 fn connect(plane: &Plane, user: &str) -> Peer {
-    let mut peer = Peer::silent(plane.shard_addresses()[0]);
-    let welcome = peer.ask(Request::Greet(Greet::new(user.as_bytes())));
-    assert!(matches!(welcome.reply(), Reply::Welcome(_)), "{welcome:?}");
-    peer
+    Peer::silent(plane.address()).greeted_as(user.as_bytes(), Some(0))
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The plane as an embedding program sees it: real threads, real sockets, lanes.
 
-use crate::peer::{PATIENCE, Peer, name_on, plane, take};
+use crate::peer::{PATIENCE, Peer, name_on, plane, routes, take};
 use crate::waiting::reaches;
 use ringway_protocol::request::{Put, Take};
 use ringway_protocol::{Attribute, Code, QueueId, QueueOptions, Records, Reply, Request, record};
@@ -52,8 +52,8 @@ fn more_shards_than_cpus_share() {
 #[test]
 fn a_waiting_take_is_answered_by_a_later_put_from_another_shard() {
     let plane = plane(2);
-    let mut consumer = Peer::connect(plane.shard_addresses()[0]);
-    let mut producer = Peer::connect(plane.shard_addresses()[1]);
+    let mut consumer = Peer::connect(routes(&plane)[0]);
+    let mut producer = Peer::connect(routes(&plane)[1]);
     for queue in queues(&mut producer, 2) {
         let waiting = |wait_ms| Request::Take(Take { wait_ms, ..take(queue, 1) });
         consumer.send(waiting(5_000));
@@ -108,8 +108,8 @@ fn a_protocol_error_closes_one_connection_with_its_last_words() {
     let plane = plane(2);
     let mut bystander = Peer::connect(plane.address());
     let queue = bystander.declare("orders");
-    for address in plane.shard_addresses() {
-        let mut peer = Peer::connect(*address);
+    for route in routes(&plane) {
+        let mut peer = Peer::connect(route);
         let mut bytes = Vec::new();
         Request::Purge { queue }.encode(0, 5, &mut bytes);
         bytes[5] = 2; // a flag that has no meaning

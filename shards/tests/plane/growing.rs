@@ -1,6 +1,6 @@
 //! Queues that are spread when they are in use, and what hangs on them.
 
-use crate::peer::{Peer, batch, name_on, plane, subscribe, take};
+use crate::peer::{Peer, batch, name_on, plane, routes, subscribe, take};
 use crate::spread::{declare, figure, keyed, peers};
 use crate::waiting::{until, within};
 use ringway_protocol::record::{self, Attribute};
@@ -98,7 +98,7 @@ fn many_spread_one_queue_at_once() {
         let queue = Peer::connect(plane.address()).declare(&name);
         std::thread::scope(|scope| {
             for number in 0..6_usize {
-                let address = plane.shard_addresses()[number % 4];
+                let address = routes(&plane)[number % 4];
                 scope.spawn(move || {
                     let mut peer = Peer::connect(address);
                     if number % 2 == 0 {
@@ -141,7 +141,7 @@ fn who_waited_is_told_to_ask_again() {
     for waiter in 0..3 {
         let queue = peers[0].declare(&name_on((1, 3), &format!("waited-{waiter}")));
         for parts in [2, 3] {
-            let mut peer = Peer::connect(plane.shard_addresses()[waiter]);
+            let mut peer = Peer::connect(routes(&plane)[waiter]);
             let made = peer.ask(Request::Subscribe(subscribe(queue, 2)));
             let Reply::Subscribed { subscription } = made.reply() else { panic!("{made:?}") };
             peers[2].put(queue, &[b"pushed"]);
@@ -154,8 +154,7 @@ fn who_waited_is_told_to_ask_again() {
             let credit = Credit { queue, subscription, messages: 1, bytes: 0 };
             assert_eq!(peer.ask(Request::Credit(credit)).code(), Code::NoSuchLease);
             // What was pushed came back; what is put to any part reaches who asks now.
-            let mut other =
-                Peer::connect(plane.shard_addresses()[(1 + usize::from(parts) - 1) % 3]);
+            let mut other = Peer::connect(routes(&plane)[(1 + usize::from(parts) - 1) % 3]);
             let back = other.take(queue, 9);
             assert_eq!((back.payloads.len(), back.deliveries), (1, 2));
             other.ack(queue, back.lease, 1);

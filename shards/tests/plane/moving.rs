@@ -1,6 +1,6 @@
 //! Messages that are moved from queue to queue, wherever the queues live.
 
-use crate::peer::{Peer, name_on, plane, take};
+use crate::peer::{Peer, name_on, plane, routes, take};
 use crate::waiting::reaches;
 use ringway_protocol::record::{self, Attribute};
 use ringway_protocol::reply::Moved;
@@ -50,8 +50,8 @@ fn headers(peer: &mut Peer, queue: QueueId) -> Vec<Vec<(String, String)>> {
 fn messages_move_between_any_two_shards_in_order() {
     const SHARDS: usize = 3;
     let plane = plane(SHARDS);
-    for address in plane.shard_addresses() {
-        let mut peer = Peer::connect(*address);
+    for route in routes(&plane) {
+        let mut peer = Peer::connect(route);
         for (source, target) in (0..9).map(|pair| (pair % 3, pair / 3)) {
             let from = peer.declare(&name_on((source, SHARDS), "from"));
             let to = peer.declare(&name_on((target, SHARDS), "to"));
@@ -77,7 +77,7 @@ fn messages_move_between_any_two_shards_in_order() {
 #[test]
 fn what_the_target_refuses_stays_as_if_it_had_not_been_touched() {
     let plane = plane(2);
-    let mut peer = Peer::connect(plane.shard_addresses()[0]);
+    let mut peer = Peer::connect(routes(&plane)[0]);
     for (source, target) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
         let from = peer.declare(&name_on((source, 2), "stays"));
         let options = QueueOptions { messages_max: 2, ..QueueOptions::default() };
@@ -108,7 +108,7 @@ fn what_the_target_refuses_stays_as_if_it_had_not_been_touched() {
 #[test]
 fn a_filter_moves_only_what_carries_the_header() {
     let plane = plane(2);
-    let mut peer = Peer::connect(plane.shard_addresses()[1]);
+    let mut peer = Peer::connect(routes(&plane)[1]);
     for (source, target) in [(0, 0), (0, 1), (1, 0)] {
         let from = peer.declare(&name_on((source, 2), "mixed"));
         let to = peer.declare(&name_on((target, 2), "sorted"));
@@ -130,7 +130,7 @@ fn a_filter_moves_only_what_carries_the_header() {
 #[test]
 fn a_redrive_brings_each_message_to_the_queue_that_it_names() {
     let plane = plane(2);
-    let mut peer = Peer::connect(plane.shard_addresses()[0]);
+    let mut peer = Peer::connect(routes(&plane)[0]);
     for source in [0, 1] {
         let names = [0, 1].map(|shard| name_on((shard, 2), "origin"));
         let origins = [&names[0], &names[1]].map(|name| peer.declare(name));
@@ -173,7 +173,7 @@ fn a_connection_that_is_gone_loses_nothing_that_it_moved() {
     let to = watcher.declare(&name_on((1, 2), "taken"));
     for round in 0..20 {
         watcher.put(from, &[b"one", b"two", b"three"]);
-        let mut peer = Peer::connect(plane.shard_addresses()[round % 2]);
+        let mut peer = Peer::connect(routes(&plane)[round % 2]);
         peer.send(Request::Move(wanted(from, Some(to))));
         drop(peer);
         let mut all = 0;

@@ -1,7 +1,7 @@
 //! A client that sends what it is told to, one request or many at a time, and the planes that it
 //! meets.
 
-use ringway_protocol::greeting::Greet;
+use ringway_protocol::greeting::{Greet, stream_for};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::name::partition_of;
 use ringway_protocol::reply::QUEUE_COLUMNS;
@@ -34,6 +34,25 @@ pub fn batch(payloads: &[&[u8]]) -> Vec<u8> {
     let mut bytes = Vec::new();
     payloads.iter().for_each(|payload| record::write(&mut bytes, &[], payload));
     bytes
+}
+
+/// The address of a plane, and the shard for which a greeting asks.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    pub address: SocketAddr,
+    pub shard: Option<u16>,
+}
+
+impl From<SocketAddr> for Route {
+    fn from(address: SocketAddr) -> Self {
+        Self { address, shard: None }
+    }
+}
+
+/// The route to each shard.
+pub fn routes(plane: &Plane) -> Vec<Route> {
+    let shards = 0..plane.stats().len() as u16;
+    shards.map(|shard| Route { address: plane.address(), shard: Some(shard) }).collect()
 }
 
 /// One connection.
@@ -96,8 +115,9 @@ impl Received {
 
 impl Peer {
     /// Connected and greeted.
-    pub fn connect(address: SocketAddr) -> Self {
-        Self::silent(address).greeted()
+    pub fn connect(route: impl Into<Route>) -> Self {
+        let Route { address, shard } = route.into();
+        Self::silent(address).greeted_as(b"", shard)
     }
 
     /// Connected, and silent so far.
@@ -115,8 +135,11 @@ impl Peer {
     }
 
     /// Greets and reads the welcome.
-    pub fn greeted(mut self) -> Self {
-        let welcome = self.ask(Request::Greet(Greet::new(b"")));
+    pub fn greeted_as(mut self, token: &[u8], shard: Option<u16>) -> Self {
+        let mut bytes = Vec::new();
+        Request::Greet(Greet::new(token)).encode(stream_for(shard), self.number(), &mut bytes);
+        self.say(&bytes);
+        let welcome = self.next();
         assert!(matches!(welcome.reply(), Reply::Welcome(_)), "{welcome:?}");
         self
     }

@@ -1,6 +1,6 @@
 //! Queues that are spread over several shards.
 
-use crate::peer::{Delivered, Peer, batch, name_on, plane, take};
+use crate::peer::{Delivered, Peer, batch, name_on, plane, routes, take};
 use crate::waiting::{until, within};
 use ringway_protocol::record::{self, Attribute};
 use ringway_protocol::request::{Put, Take};
@@ -20,7 +20,7 @@ pub fn declare(peer: &mut Peer, name: &str, spread: u16, spread_order: SpreadOrd
 }
 
 pub fn peers(plane: &Plane) -> Vec<Peer> {
-    plane.shard_addresses().iter().map(|address| Peer::connect(*address)).collect()
+    routes(plane).iter().map(|address| Peer::connect(*address)).collect()
 }
 
 /// A figure of a queue.
@@ -119,7 +119,7 @@ fn a_take_that_waits_hears_of_messages_on_any_part() {
                 peer.send(Request::Take(waiting));
                 std::thread::sleep(Duration::from_millis(5));
                 let started = Instant::now();
-                let mut other = Peer::connect(plane.shard_addresses()[producer]);
+                let mut other = Peer::connect(routes(&plane)[producer]);
                 other.put(queue, &[b"late"]);
                 let Delivered { lease, payloads, .. } = peer.next().delivered();
                 assert!(started.elapsed() < Duration::from_secs(20), "no shard polls");
@@ -143,7 +143,7 @@ fn many_waiting_takes_get_each_message_once() {
     const EACH: u32 = 300;
     let plane = plane(3);
     let queue = declare(&mut Peer::connect(plane.address()), "race", 3, SpreadOrder::Relaxed);
-    let addresses = plane.shard_addresses();
+    let addresses = &routes(&plane);
     let got = std::thread::scope(|scope| {
         let consumers: Vec<_> = (0..6)
             .map(|number| {
@@ -194,7 +194,7 @@ fn a_connection_that_is_gone_waits_on_no_part() {
     let mut watcher = Peer::connect(plane.address());
     let queue = declare(&mut watcher, "left", 2, SpreadOrder::Relaxed);
     for round in 0..10 {
-        let mut peer = Peer::connect(plane.shard_addresses()[round % 2]);
+        let mut peer = Peer::connect(routes(&plane)[round % 2]);
         peer.send(Request::Take(Take { wait_ms: 60_000, ..take(queue, 5) }));
         until("the take waits on both parts", || figure(&mut watcher, queue, "waiting_takes") >= 2);
         drop(peer);
@@ -202,8 +202,8 @@ fn a_connection_that_is_gone_waits_on_no_part() {
             figure(&mut watcher, queue, "waiting_takes") == 0
         });
     }
-    for address in plane.shard_addresses() {
-        Peer::connect(*address).put(queue, &[b"kept"]);
+    for route in routes(&plane) {
+        Peer::connect(route).put(queue, &[b"kept"]);
     }
     let taken = watcher.take(queue, 9);
     assert_eq!((taken.payloads.len(), taken.deliveries), (1, 1));
@@ -370,8 +370,8 @@ fn a_lane_leads_to_the_first_part_and_declares_no_spread_queue() {
     let mut lane = plane.lane("lanes", None).expect("a lane");
     assert_eq!(lane.queue(), queue);
     lane.enqueue(b"from a lane").expect("room");
-    for address in plane.shard_addresses() {
-        let taken = Peer::connect(*address).take(queue, 1);
+    for route in routes(&plane) {
+        let taken = Peer::connect(route).take(queue, 1);
         assert!(taken.payloads.len() <= 1);
     }
     assert_eq!(figure(&mut peer, queue, "leased"), 1, "takes on any shard find it");

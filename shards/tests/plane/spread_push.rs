@@ -1,6 +1,6 @@
 //! Subscriptions to queues that are spread.
 
-use crate::peer::{Delivered, Peer, Received, plane, subscribe};
+use crate::peer::{Delivered, Peer, Received, plane, routes, subscribe};
 use crate::spread::{declare, figure, peers};
 use crate::waiting::{until, within};
 use ringway_protocol::frame::REPLY;
@@ -30,8 +30,8 @@ fn what_any_part_gets_is_pushed() {
     let plane = plane(3);
     let mut peers = peers(&plane);
     let queue = declare(&mut peers[0], "pushed", 2, SpreadOrder::Relaxed);
-    for address in plane.shard_addresses() {
-        let mut consumer = Peer::connect(*address);
+    for route in routes(&plane) {
+        let mut consumer = Peer::connect(route);
         let (subscription, request) = subscribed(&mut consumer, subscribe(queue, 64));
         for round in 0..3 {
             for (number, peer) in peers.iter_mut().enumerate() {
@@ -113,7 +113,7 @@ fn a_message_reaches_the_one_free_consumer_wherever_its_credit_is() {
     let queue = declare(&mut peers[0], "workers", 4, SpreadOrder::Relaxed);
     let mut busy = Vec::new();
     for round in 0..12 {
-        let mut consumer = Peer::connect(plane.shard_addresses()[round % 4]);
+        let mut consumer = Peer::connect(routes(&plane)[round % 4]);
         let (_, request) = subscribed(&mut consumer, subscribe(queue, 1));
         for step in 0..5 {
             peers[(round + step * 3) % 4].put(queue, &[b"job"]);
@@ -144,8 +144,8 @@ fn a_subscription_ends_with_its_connection_and_with_its_queue() {
     let plane = plane(2);
     let mut peers = peers(&plane);
     let queue = declare(&mut peers[0], "ends", 2, SpreadOrder::Relaxed);
-    for address in plane.shard_addresses() {
-        let mut gone = Peer::connect(*address);
+    for route in routes(&plane) {
+        let mut gone = Peer::connect(route);
         subscribed(&mut gone, subscribe(queue, 8));
         for peer in &mut peers {
             peer.put(queue, &[b"message"]);
@@ -179,7 +179,7 @@ fn many_subscriptions_share_what_comes() {
     const EACH: u32 = 400;
     let plane = plane(3);
     let queue = declare(&mut Peer::connect(plane.address()), "shared", 3, SpreadOrder::Relaxed);
-    let addresses = plane.shard_addresses();
+    let addresses = &routes(&plane);
     let seen = std::thread::scope(|scope| {
         let consumers: Vec<_> = (0..4)
             .map(|number| {

@@ -1,7 +1,7 @@
 //! Requests about single messages that arrive together are served as one batch, which clients must
 //! not notice.
 
-use crate::peer::{Peer, Received, batch, name_on, plane, take};
+use crate::peer::{Peer, Received, batch, name_on, plane, routes, take};
 use ringway_protocol::request::{Put, Range, Take, encode_settle};
 use ringway_protocol::{
     Attribute, Code, FullPolicy, Kind, LeaseId, PriorityOrder, QueueId, QueueOptions, Records,
@@ -26,7 +26,7 @@ enum Way {
 /// Starts a plane with a queue on its first shard.
 fn start(options: QueueOptions, way: Way) -> (Plane, Peer, QueueId) {
     let (plane, name) = (plane(2), &name_on((0, 2), "jobs"));
-    let mut peer = Peer::connect(plane.shard_addresses()[usize::from(way == Way::Forwarded)]);
+    let mut peer = Peer::connect(routes(&plane)[usize::from(way == Way::Forwarded)]);
     let declared = peer.ask(Request::Declare { name, options: Some(options) });
     let Reply::Declared { queue, .. } = declared.reply() else { panic!("{declared:?}") };
     (plane, peer, queue)

@@ -1,7 +1,7 @@
 //! Acknowledge and put in one request, on one shard and over two.
 
 use crate::bindings::{bind, publish};
-use crate::peer::{Peer, batch, name_on, plane, take};
+use crate::peer::{Peer, batch, name_on, plane, routes, take};
 use crate::waiting::reaches;
 use ringway_protocol::request::{Put, Range, encode_transfer};
 use ringway_protocol::{Code, FullPolicy, LeaseId, QueueId, QueueOptions, Records, Reply, Request};
@@ -31,8 +31,8 @@ fn outcome(reply: &Reply<'_>) -> ((u32, u32, u32), u64) {
 fn a_result_replaces_its_job_between_any_two_shards() {
     const SHARDS: usize = 3;
     let plane = plane(SHARDS);
-    for address in plane.shard_addresses() {
-        let mut peer = Peer::connect(*address);
+    for route in routes(&plane) {
+        let mut peer = Peer::connect(route);
         for (from, to) in (0..9).map(|pair| (pair % 3, pair / 3)) {
             let jobs = peer.declare(&name_on((from, SHARDS), "jobs"));
             let results = peer.declare(&name_on((to, SHARDS), "results"));
@@ -61,8 +61,8 @@ fn a_result_replaces_its_job_between_any_two_shards() {
 #[test]
 fn a_refused_put_acknowledges_nothing() {
     let plane = plane(2);
-    for address in plane.shard_addresses() {
-        let mut peer = Peer::connect(*address);
+    for route in routes(&plane) {
+        let mut peer = Peer::connect(route);
         for (from, to) in [(0, 1), (1, 0)] {
             let jobs = peer.declare(&name_on((from, 2), "jobs"));
             peer.put(jobs, &[b"job"]);
@@ -83,8 +83,8 @@ fn a_refused_put_acknowledges_nothing() {
 #[test]
 fn later_requests_of_the_connection_see_what_a_transfer_did() {
     let plane = plane(2);
-    for address in plane.shard_addresses() {
-        let mut peer = Peer::connect(*address);
+    for route in routes(&plane) {
+        let mut peer = Peer::connect(route);
         for (from, to) in [(0, 1), (1, 0)] {
             let jobs = peer.declare(&name_on((from, 2), "order"));
             let results = peer.declare(&name_on((to, 2), "ordered"));
@@ -112,7 +112,7 @@ fn many_transfers_at_once_are_carried_out_in_order() {
     const JOBS: u32 = 500;
     let plane = plane(2);
     for (from, to) in [(0, 1), (1, 0)] {
-        let mut peer = Peer::connect(plane.shard_addresses()[0]);
+        let mut peer = Peer::connect(routes(&plane)[0]);
         let jobs = peer.declare(&name_on((from, 2), "many"));
         let results = peer.declare(&name_on((to, 2), "many-results"));
         let payloads = vec![&b"job"[..]; JOBS as usize];
@@ -139,7 +139,7 @@ fn a_connection_that_is_gone_ends_no_transfer() {
     let jobs = watcher.declare(&name_on((0, 2), "left"));
     let results = watcher.declare(&name_on((1, 2), "left-results"));
     for round in 0..ROUNDS {
-        let mut peer = Peer::connect(plane.shard_addresses()[round % 2]);
+        let mut peer = Peer::connect(routes(&plane)[round % 2]);
         watcher.put(jobs, &[b"job"]);
         let lease = peer.take(jobs, 1).lease;
         send(&mut peer, (jobs, lease), 0, results, b"done");
@@ -166,7 +166,7 @@ fn a_connection_that_is_gone_ends_no_transfer() {
 #[test]
 fn a_plane_that_drains_takes_no_transfers() {
     let plane = plane(2);
-    let mut peer = Peer::connect(plane.shard_addresses()[0]);
+    let mut peer = Peer::connect(routes(&plane)[0]);
     let jobs = peer.declare(&name_on((0, 2), "drained"));
     let results = peer.declare(&name_on((1, 2), "drained-results"));
     peer.put(jobs, &[b"job"]);
@@ -192,7 +192,7 @@ fn a_plane_that_stops_waits_for_no_answer_that_cannot_come() {
     for round in 0..3 {
         let plane = plane(3);
         let mut peers: Vec<_> =
-            plane.shard_addresses().iter().map(|address| Peer::connect(*address)).collect();
+            routes(&plane).iter().map(|address| Peer::connect(*address)).collect();
         for (number, peer) in peers.iter_mut().enumerate() {
             let jobs = peer.declare(&name_on(((number + 1) % 3, 3), "stopped"));
             let results = peer.declare(&name_on(((number + 2) % 3, 3), "stopped-results"));
@@ -214,8 +214,8 @@ fn a_plane_that_stops_waits_for_no_answer_that_cannot_come() {
 #[test]
 fn neither_a_transfer_nor_a_publish_waits_for_room() {
     let plane = plane(2);
-    for address in plane.shard_addresses() {
-        let mut peer = Peer::connect(*address);
+    for route in routes(&plane) {
+        let mut peer = Peer::connect(route);
         for (from, to) in (0..4).map(|pair| (pair % 2, pair / 2)) {
             let jobs = peer.declare(&name_on((from, 2), "held"));
             let name = name_on((to, 2), "held-results");

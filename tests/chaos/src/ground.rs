@@ -76,18 +76,15 @@ impl Ground {
     pub fn new(recipe: Recipe, stores: bool) -> Result<Self, String> {
         let (room, shards) = (Room::make(), recipe.shards);
         let weather = Arc::new(Mutex::new(None));
-        let width = u32::from(shards) + 1;
         let mut refused = String::new();
         for choice in 0..CHOICES {
             // Other runs on this host begin elsewhere.
-            let place = (std::process::id() + choice) * width % (PORTS - width);
+            let place = (std::process::id() + choice) % PORTS;
             let port = (FIRST_PORT + place) as u16;
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-            let targets = (port..=port + shards).map(|port| (Ipv4Addr::LOCALHOST, port).into());
-            let targets: Vec<SocketAddr> = targets.collect();
             let treatment = Arc::clone(&weather);
             let treat = move || treat(&mut treatment.lock().expect("nobody panics with it"));
-            let proxy = match Proxy::open(&targets, treat) {
+            let proxy = match Proxy::open(address, treat) {
                 Ok(proxy) => proxy,
                 Err(error) => {
                     refused = format!("no way to {address}: {error}");
@@ -162,7 +159,6 @@ impl Ground {
     /// A client on a way that does not fail.
     pub fn direct(&self) -> Result<Client, String> {
         let patience = Duration::from_secs(30);
-        // Shards are advertised on the other way.
         let options = Options { shard_aware: false, reply_timeout: patience, ..Options::default() };
         let options = Options { token: self.recipe.launch.token.clone(), ..options };
         let client = crew::insist(|| Client::connect(&self.address.to_string(), &options));

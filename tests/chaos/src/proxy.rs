@@ -3,8 +3,7 @@
 //!
 //! One thread a connection carries both directions, so that a reset is a reset: no other thread has
 //! the sockets. The faults of a connection are chosen when it opens; [`Proxy::strike`] hits all
-//! that are open. Clients of a plane whose shards have addresses of their own stay on this way if
-//! the plane advertises [`HOST`].
+//! that are open.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -57,8 +56,8 @@ pub struct Treatment {
 
 /// A way to a server, open until it is dropped.
 pub struct Proxy {
-    addresses: Vec<SocketAddr>,
-    threads: Vec<JoinHandle<()>>,
+    address: SocketAddr,
+    thread: Option<JoinHandle<()>>,
     state: Arc<State>,
 }
 
@@ -73,47 +72,36 @@ struct State {
 }
 
 impl Proxy {
-    /// Leads to these addresses of a server, over as many of its own. Clients connect to the first
-    /// one.
-    pub fn start(
-        targets: &[SocketAddr],
-        treat: impl FnMut() -> Treatment + Send + 'static,
-    ) -> Self {
-        Self::open(targets, treat).expect("nobody else uses that host")
+    /// Leads to a server, from the same port of [`HOST`].
+    pub fn start(target: SocketAddr, treat: impl FnMut() -> Treatment + Send + 'static) -> Self {
+        Self::open(target, treat).expect("no other program uses that host")
     }
 
-    /// Opens the proxy. Fails if another program has one of its ports.
+    /// Opens the proxy. Fails if another program has its port.
     pub fn open(
-        targets: &[SocketAddr],
-        treat: impl FnMut() -> Treatment + Send + 'static,
+        target: SocketAddr,
+        mut treat: impl FnMut() -> Treatment + Send + 'static,
     ) -> io::Result<Self> {
-        let (state, treat) = (Arc::new(State::default()), Arc::new(Mutex::new(treat)));
-        let host = HOST.parse().expect("an address");
-        let ours = |target: &SocketAddr| SocketAddr::new(host, target.port());
-        let addresses: Vec<_> = targets.iter().map(ours).collect();
-        let listeners: io::Result<Vec<_>> = addresses.iter().copied().map(listen).collect();
-        let open = |(listener, target): (TcpListener, &SocketAddr)| {
-            let target = *target;
-            let (state, treat) = (Arc::clone(&state), Arc::clone(&treat));
-            thread::spawn(move || {
-                while let Ok((client, _)) = listener.accept()
-                    && !state.closed.load(Ordering::Relaxed)
-                {
-                    state.accepted.fetch_add(1, Ordering::Relaxed);
-                    let treatment = treat.lock().unwrap()();
-                    let Ok(server) = TcpStream::connect(target) else { continue };
-                    let state = Arc::clone(&state);
-                    thread::spawn(move || carry(client, server, treatment, &state));
-                }
-            })
-        };
-        let threads = listeners?.into_iter().zip(targets).map(open).collect();
-        Ok(Self { addresses, threads, state })
+        let address = SocketAddr::new(HOST.parse().expect("an address"), target.port());
+        let (listener, shared) = (listen(address)?, Arc::new(State::default()));
+        let state = Arc::clone(&shared);
+        let thread = thread::spawn(move || {
+            while let Ok((client, _)) = listener.accept()
+                && !state.closed.load(Ordering::Relaxed)
+            {
+                state.accepted.fetch_add(1, Ordering::Relaxed);
+                let treatment = treat();
+                let Ok(server) = TcpStream::connect(target) else { continue };
+                let state = Arc::clone(&state);
+                thread::spawn(move || carry(client, server, treatment, &state));
+            }
+        });
+        Ok(Self { address, thread: Some(thread), state: shared })
     }
 
     /// Where clients connect.
     pub fn address(&self) -> String {
-        self.addresses[0].to_string()
+        self.address.to_string()
     }
 
     /// Ends every connection that stands now.
@@ -139,9 +127,9 @@ impl Drop for Proxy {
         self.state.closed.store(true, Ordering::Relaxed);
         self.strike(End::Reset);
         // A listening thread notices the end when the next connection arrives.
-        self.addresses.iter().for_each(|address| drop(TcpStream::connect(address)));
-        // After this the addresses are free.
-        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+        drop(TcpStream::connect(self.address));
+        // After this the address is free.
+        drop(self.thread.take().map(JoinHandle::join));
     }
 }
 

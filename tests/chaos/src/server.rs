@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use ringway_chaos::proxy::HOST;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 
 use crate::room::Room;
@@ -50,7 +49,7 @@ impl Server {
         room: Option<&Room>,
     ) -> Result<Self, String> {
         let mut command = Command::new(program);
-        command.args(["serve", "--until-stdin-ends", "--advertise", HOST]);
+        command.args(["serve", "--until-stdin-ends"]);
         command.args(["--drain", DRAIN, "--listen", &address.to_string()]);
         // A round reads what a drained server leaves behind, in the words for people.
         command.args(["--log-format", "text"]);

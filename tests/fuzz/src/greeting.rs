@@ -13,10 +13,9 @@ pub fn check(input: &[u8]) {
         assert_eq!(written, input, "{greet:?}");
     }
     written.clear();
-    let decoded = bounded(reply_bytes_max(input), || Welcome::decode_whole(input));
-    if let Ok((welcome, membership, server)) = decoded {
-        assert!(usize::from(welcome.shard) < welcome.shards.len());
-        welcome.encode_whole(&membership, &server.unwrap_or_default(), &mut written);
-        assert_eq!(written, input, "{welcome:?}");
+    if let Ok(welcome) = bounded(reply_bytes_max(input), || Welcome::decode(input)) {
+        assert!(usize::from(welcome.shard) < welcome.shards);
+        welcome.encode(&mut written);
+        assert_eq!(Welcome::decode(&written), Ok(welcome));
     }
 }

@@ -203,7 +203,7 @@ impl<'a> Draw<'a> {
     }
 
     fn subscribe(&mut self) -> Subscribe {
-        let pools = [PoolKind::Connected, PoolKind::Processes, PoolKind::SharedProcess];
+        let pools = [PoolKind::Processes, PoolKind::SharedProcess];
         let pool = self.maybe(|it| it.chance.pick(&pools));
         Subscribe {
             queue: self.queue.id,

@@ -28,23 +28,23 @@ fn service(backend: Arc<Mutex<String>>) -> String {
 
 #[test]
 fn a_greeting_names_its_hosts_and_finds_its_shard_through_a_follower() {
-    let cluster = Cluster::of(3, &["--shard-ports=none"]);
+    let cluster = Cluster::of(3, &[]);
     cluster.ask(0, &format!("lead {}", cluster.ip(2))).well();
     let greet = |host| Pipeline::connect(&cluster.server(host).address, &Options::default());
-    let id = |host| greet(host).expect("it greets").server().id().cloned().expect("version 6");
+    let id = |host| greet(host).expect("it greets").server().id().clone();
     let (passed, direct) = (id(0), id(2));
     assert_eq!((passed.host, passed.start, direct.via), (direct.host, direct.start, direct.host));
     assert!(passed.via != passed.host && passed.via != id(1).via);
     assert_eq!(passed.shard_hosts, [&*cluster.server(2).address; 3]);
     becomes_direct(&cluster.server(0).client());
     cluster.ask(0, "balance").well();
-    until("all hosts lead", || greet(0).is_ok_and(|it| it.welcome().shards.len() == 6));
+    until("all hosts lead", || greet(0).is_ok_and(|it| it.welcome().shards == 6));
     becomes_direct(&cluster.server(0).client());
 }
 
 #[test]
 fn a_client_behind_one_address_leaves_a_frozen_follower() {
-    let cluster = Cluster::of(3, &["--shard-ports=none"]);
+    let cluster = Cluster::of(3, &[]);
     let [leader, follower] = [0, 1].map(|it| cluster.server((cluster.leader() + it) % 3));
     let backend = Arc::new(Mutex::new(follower.address.clone()));
     // Only the heartbeat would end the connection otherwise, and that takes longer than the test.

@@ -174,8 +174,7 @@ fn a_job_that_must_not_be_repeated_waits_for_its_dead_letter() {
 fn a_request_continues_after_a_restart() {
     let folder = tempfile::tempdir().expect("a folder");
     let (data, address) = (folder.path().to_str().expect("a path"), free_address());
-    let arguments =
-        ["--shards", "2", "--shard-ports", "none", "--data", data, "--listen", &address];
+    let arguments = ["--shards", "2", "--data", data, "--listen", &address];
     let server = Server::start(&arguments);
     let client = server.client();
     let jobs = client.declare("jobs", None).expect("made");

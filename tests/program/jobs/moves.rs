@@ -150,7 +150,7 @@ fn crash_during_moves(shards: &str) {
         client.declare(to, None).unwrap();
         fill(&client, client.declare(from, None).unwrap(), count, 200);
     }
-    let mut raw = Raw::connect(&client, 0);
+    let mut raw = Raw::connect(&server, 0);
     for [from, to] in &pairs {
         raw.1 = client.open(from).unwrap();
         raw.ask(json!({ "move": { "id": "1", "to": to } }), 1);
@@ -190,20 +190,20 @@ fn redrives_that_are_repeated_after_a_crash_move_and_count_each_letter_once() {
         reject_all(&client, name);
         wait("they are forwarded", || messages(&client, &format!("{name}.dead")) == 0);
     }
-    let redrive = |client: &Client, name: &str, id: &str, wait_ms: u32| {
-        let mut raw = Raw::connect(client, 0);
-        raw.1 = client.open(name).unwrap();
+    let redrive = |server: &Server, name: &str, id: &str, wait_ms: u32| {
+        let mut raw = Raw::connect(server, 0);
+        raw.1 = server.client().open(name).unwrap();
         let wanted = json!({ "id": id, "dead_letters": true, "redrive": true, "wait_ms": wait_ms });
         raw.ask(json!({ "move": wanted }), 1);
         raw.reply().expect("it runs")["moved"].as_u64().unwrap()
     };
-    names.iter().for_each(|[name, _]| _ = redrive(&client, name, "first", 0));
+    names.iter().for_each(|[name, _]| _ = redrive(&server, name, "first", 0));
     drop(server);
     let server = serve();
     let client = server.client();
-    names.iter().for_each(|[name, _]| _ = redrive(&client, name, "second", 0));
+    names.iter().for_each(|[name, _]| _ = redrive(&server, name, "second", 0));
     for [name, failed] in &names {
-        let moved = ["first", "second"].map(|id| redrive(&client, name, id, 60_000));
+        let moved = ["first", "second"].map(|id| redrive(&server, name, id, 60_000));
         assert_eq!(
             (moved, messages(&client, name), messages(&client, failed)),
             ([count, 0], count, 0)
@@ -215,7 +215,7 @@ fn redrives_that_are_repeated_after_a_crash_move_and_count_each_letter_once() {
 fn dead_letters_do_not_fill_the_successor_of_their_deleted_origin() {
     let server = serve();
     let client = server.client();
-    let mut raw = Raw::connect(&client, 0);
+    let mut raw = Raw::connect(&server, 0);
     client.put(raw.1, &["x"; 20]).unwrap();
     reject_all(&client, "jobs");
     let origin = std::mem::replace(&mut raw.1, client.open("jobs.dead").unwrap());
@@ -232,7 +232,7 @@ fn dead_letters_do_not_fill_the_successor_of_their_deleted_origin() {
 fn a_move_does_not_fill_the_successor_of_its_deleted_target() {
     let server = serve();
     let client = server.client();
-    let mut raw = Raw::connect(&client, 0);
+    let mut raw = Raw::connect(&server, 0);
     let to = client.declare("to", None).unwrap();
     client.put(raw.1, &["x"; 1_000]).unwrap();
     raw.ask(json!({ "queue": { "start_move": { "id": "1", "to": "to", "rate": 2 } } }), 1);

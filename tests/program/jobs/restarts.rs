@@ -63,7 +63,7 @@ fn continues_after(client: &Client, fail: impl FnOnce()) {
 }
 
 fn serve_at(address: &str, flags: &[&str]) -> Server {
-    Server::start(&[&["--shard-ports", "none", "--listen", address], flags].concat())
+    Server::start(&[&["--listen", address], flags].concat())
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use ringway_protocol::greeting::Greet;
+use ringway_protocol::greeting::{Greet, stream_for};
 use ringway_protocol::{Header, QueueId, Request};
 
 use super::*;
@@ -13,11 +13,13 @@ use super::*;
 pub struct Raw(TcpStream, pub QueueId);
 
 impl Raw {
-    pub fn connect(client: &Client, shard: usize) -> Self {
-        let socket = TcpStream::connect(&client.welcome().unwrap().shards[shard]).unwrap();
+    pub fn connect(server: &Server, shard: usize) -> Self {
+        let socket = TcpStream::connect(&server.address).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        let mut raw = Raw(socket, client.declare("jobs", None).unwrap());
-        raw.send(Request::Greet(Greet::new(b"")), 1);
+        let mut raw = Raw(socket, server.client().declare("jobs", None).unwrap());
+        let mut greeting = Vec::new();
+        Request::Greet(Greet::new(b"")).encode(stream_for(Some(shard as u16)), 1, &mut greeting);
+        raw.0.write_all(&greeting).unwrap();
         raw.reply().expect("a welcome");
         raw
     }
@@ -57,7 +59,7 @@ fn check(test: impl Fn(&Client, &Queue, &mut Raw)) {
     for shard in 0..2 {
         let server = serve();
         let client = server.client();
-        let mut raw = Raw::connect(&client, shard);
+        let mut raw = Raw::connect(&server, shard);
         put(&client.queue("jobs"), "a");
         test(&client, &client.queue("jobs"), &mut raw);
     }
@@ -174,7 +176,7 @@ fn a_wait_gets_an_end_that_came_before_it_was_back_after_a_kill() {
     drop(server);
     let server = start();
     let client = server.client();
-    let (jobs, mut raw) = (client.queue("jobs"), Raw::connect(&client, 0));
+    let (jobs, mut raw) = (client.queue("jobs"), Raw::connect(&server, 0));
     complete(&client, &jobs, b"first");
     put(&jobs, "a");
     complete(&client, &jobs, b"second");

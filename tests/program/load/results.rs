@@ -56,7 +56,7 @@ fn a_regression_of_over_a_fifth_fails_a_comparison() {
 
 #[test]
 fn the_output_of_the_last_release_is_read() {
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/f51c540f/load.json");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/load/saved.json");
     assert!(run(&["compare", file, file]).well().contains("load: put p99"));
     assert!(run(&["report", file, "--html=/dev/stdout"]).well().contains("Throughput over time"));
 }
@@ -98,7 +98,7 @@ fn hosts_have_their_own_queues_and_add_up_with_whole_histograms() {
 #[ignore = "needs ip and namespaces"]
 #[test]
 fn the_guide_works_with_two_load_hosts() {
-    let blocks = include_str!("../../../docs/load.md").split("\n```sh\n").skip(1);
+    let blocks = crate::pages::page("docs/load.md").split("\n```sh\n").skip(1);
     let mut commands = String::from_iter(blocks.filter_map(|block| block.split("```").next()));
     if crate::command::setting("EXACT", 0) == 0 {
         commands = commands.replace("--duration 30s", "--duration 10s --pipeline 1 --pause 20ms");

@@ -51,7 +51,7 @@ fn shortened(text: &str) -> String {
 #[test]
 fn each_scenario_runs() {
     let server = Server::start(&["--shards", "1"]);
-    let page = include_str!("../../../docs/load.md");
+    let page = crate::pages::page("docs/load.md");
     let documented = page.split("```toml").find(|block| block.contains("[[step]]"));
     let documented = documented.and_then(|block| block.split("```").next()).expect("an example");
     let known = |name| (name, run(&["load", "--scenario", name, "--show"]).well());

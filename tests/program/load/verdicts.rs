@@ -185,7 +185,7 @@ fn late_work_of_the_warm_up_raises_no_rate() {
 
 #[test]
 fn a_check_without_a_confirmed_put_is_not_good() {
-    let server = Server::start(&["--shards=1", "--shard-ports=none"]);
+    let server = Server::start(&["--shards=1"]);
     let ended = run(&["load", "--check", "--address", &server.address, "--duration=1ns"]);
     assert!(ended.code == Some(1) && ended.stdout.contains("no message was checked"), "{ended:?}");
     assert_eq!(ended.stderr, "", "one port is enough for a check");

@@ -116,7 +116,7 @@ fn connections_go_where_they_are_told() {
         (0..3).map(|it| number(&report, &format!("by_shard/{it}/handoffs"))).sum::<u64>()
     };
     assert!(handoffs("--shard-aware") == 0 && handoffs("--route=other") > 0);
-    let server = Server::start(&["--shards=1", "--shard-ports=none"]);
+    let server = Server::start(&["--shards=1"]);
     for flag in ["--route=other", "--cpus=4000"] {
         let refused = run(&["load", "--address", &server.address, flag]).one_line(2);
         assert!(refused.contains(&flag[..6]), "{refused}");
@@ -126,17 +126,14 @@ fn connections_go_where_they_are_told() {
 }
 
 #[test]
-fn a_fitted_load_gives_twelve_shards_equal_shares_also_through_one_port() {
-    for ports in ["0", "none"] {
-        let server = Server::start(&["--shards=12", "--spin=0s", "--shard-ports", ports]);
-        let report =
-            passes(load(&server.address, "--fit --op=put --rate=960 --duration=1s --keep"));
-        assert_eq!(report["settings"]["shard_aware"], true);
-        let figures = server.client().stat_plane().expect("figures");
-        let shares =
-            Vec::from_iter((0..12).map(|it| 100 * figures.get(it, "puts") / figures.sum("puts")));
-        assert!(shares.iter().all(|it| (7..10).contains(it)), "{shares:?}");
-    }
+fn a_fitted_load_gives_twelve_shards_equal_shares() {
+    let server = Server::start(&["--shards=12", "--spin=0s"]);
+    let report = passes(load(&server.address, "--fit --op=put --rate=960 --duration=1s --keep"));
+    assert_eq!(report["settings"]["shard_aware"], true);
+    let figures = server.client().stat_plane().expect("figures");
+    let shares =
+        Vec::from_iter((0..12).map(|it| 100 * figures.get(it, "puts") / figures.sum("puts")));
+    assert!(shares.iter().all(|it| (7..10).contains(it)), "{shares:?}");
 }
 
 #[test]

@@ -142,7 +142,7 @@ def handle(job):
     let data = tempfile::tempdir().expect("a temporary folder");
     let path = data.path().to_str().expect("a plain path");
     let address = free_address();
-    let arguments = ["--shards", "1", "--shard-ports", "0", "--data", path, "--listen", &address];
+    let arguments = ["--shards", "1", "--data", path, "--listen", &address];
     let server = Server::start(&arguments);
     let client = server.client();
     let queue = client.declare("jobs", None).expect("declared");

@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use super::wait;
 use crate::command::Server;
 
-const PAGE: &str = include_str!("../../../docs/workers.md");
+static PAGE: LazyLock<&str> = LazyLock::new(|| crate::pages::page("docs/workers.md"));
 
 /// How a language is checked and run, and how its files end.
 /// The program of the page with this name.

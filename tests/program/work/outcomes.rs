@@ -43,7 +43,7 @@ fn a_job_runs_once_although_the_server_restarts() {
         let data = tempfile::tempdir().expect("a temporary folder");
         let path = data.path().to_str().expect("a plain path");
         let address = free_address();
-        let flags = ["--shards", "1", "--shard-ports", "0", "--data", path, "--listen", &address];
+        let flags = ["--shards", "1", "--data", path, "--listen", &address];
         let server = Server::start(&flags);
         let client = server.client();
         let queue = client.declare("jobs", None).expect("declared");

@@ -26,7 +26,7 @@ fn a_pool_waits_for_its_server_and_obeys_signals_meanwhile() {
     stopped.signal("TERM");
     assert!(stopped.ended().success(), "{}", stopped.log());
     pool.wait_for_log("waiting for the server");
-    let server = Server::start(&["--shards", "1", "--shard-ports", "0", "--listen", &address]);
+    let server = Server::start(&["--shards", "1", "--listen", &address]);
     let client = server.client();
     assert_eq!(ask(&client, client.declare("jobs", None).expect("declared"), ""), "done");
 }

@@ -100,16 +100,3 @@ fn a_session_waits_for_its_worker_and_holds_up_no_other() {
         });
     }
 }
-
-#[test]
-fn jobs_in_the_session_queues_of_an_earlier_version_are_done() {
-    let server = Server::start(&["--shards", "2"]);
-    let client = server.client();
-    let old = client.declare("jobs.session-17", None).expect("declared");
-    for payload in ["first", "second"] {
-        put(&client, old, &NewMessage::new(payload).header("ringway-session", "a"));
-    }
-    let pool = Pool::start(&server, GATED, &["-n", "2", "--python", "tasks:handle"]);
-    wait("both are acknowledged", || figure(&client, old, "messages") == 0);
-    assert_eq!(pool.lines("begun"), ["first", "second"]);
-}

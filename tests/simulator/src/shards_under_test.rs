@@ -485,11 +485,7 @@ fn config(
         connections_max: limits::CONNECTIONS_MAX,
         connects_max: 0,
         address_connects_max: 0,
-        reception: Reception {
-            addresses: (0..partitions.shards()).map(|shard| format!("shard:{shard}")).collect(),
-            heartbeat_ms: limits::HEARTBEAT_MS as u32,
-            ..Reception::default()
-        },
+        reception: Reception { heartbeat_ms: limits::HEARTBEAT_MS as u32, ..Reception::default() },
         message_bytes_max: limits::MESSAGE_BYTES_MAX,
         budget: Arc::clone(budget),
         spans: None,

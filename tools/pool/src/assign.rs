@@ -148,7 +148,7 @@ impl Pool {
     fn return_overdue(&mut self, now: Instant) {
         let late = self.waiting.iter().take_while(|job| now - job.arrived >= WAIT_MAX);
         // A job that waits for the worker of its session asks the server again before it begins.
-        let may_ask = self.credit.limit_reached.is_none() && self.attempts.consent.is_taken();
+        let may_ask = self.credit.limit_reached.is_none();
         let mut over_burst =
             self.waiting.iter().take_while(|job| now - job.arrived >= LIMITED_WAIT_MAX);
         let mut is_overdue =

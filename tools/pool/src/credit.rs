@@ -24,8 +24,7 @@ pub struct Credit {
     pub demand: Demand,
     /// When the subscription to the pool's queue began.
     pub attached: Option<Instant>,
-    /// Whether the first question about limits is over. An old server ends the connection because
-    /// of it, so the pool takes no job before.
+    /// Whether the first question about limits is over. The pool takes no job before.
     pub is_watched: bool,
     /// Whether the queue has a rate or a concurrency. These count deliveries, so each delivered job
     /// has to begin soon.
@@ -63,8 +62,7 @@ impl Pool {
         let credit = &mut self.credit;
         credit.limit_reached.take_if(|at| now - *at >= LIMIT_REACHED);
         // Otherwise the loss of the pool would cost these jobs an attempt.
-        let is_known = self.attempts.consent.is_taken() && self.attempts.consent.is_known();
-        let may_wait = is_known && credit.limit_reached.is_none();
+        let may_wait = self.attempts.consent.is_known() && credit.limit_reached.is_none();
         let (fast, slow) = (std::mem::take(&mut credit.fast), std::mem::take(&mut credit.slow));
         // As many as the workers do until the next look. Slightly fewer are not worth a request.
         let part = if credit.is_limited { LIMITED_PREFETCH_PART } else { 1 };

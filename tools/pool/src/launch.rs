@@ -123,7 +123,6 @@ impl Launcher {
         };
         let module = target.split(':').next().unwrap_or_default().replace('.', "/");
         let mut files = BTreeSet::from([PathBuf::from(format!("{module}.py"))]);
-        files.extend(self.template.iter().flat_map(|template| template.files.clone()));
         match file_list().and_then(std::fs::read) {
             Ok(list) => {
                 let paths = list.split_inclusive(|byte| *byte == 0);

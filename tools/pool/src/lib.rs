@@ -4,7 +4,6 @@
 //! | file | purpose |
 //! |---|---|
 //! | `credit` | how many jobs the pool gets |
-//! | `old_queues` | jobs that earlier versions have left in other queues |
 //! | `watch` | stops cancelled jobs, and follows the limits of the queue |
 //! | `pool` | the state of a pool, the order of its stages, and its end |
 //! | `assign`, `sessions`, `worker` | which worker gets which job |
@@ -35,7 +34,6 @@ mod input;
 mod job;
 mod launch;
 mod lines;
-mod old_queues;
 mod output;
 mod pool;
 mod process;
@@ -324,7 +322,6 @@ async fn work(arguments: WorkArguments) -> Outcome {
     };
     sources.spawn(source().run());
     sources.spawn(watcher.run());
-    sources.spawn(old_queues::empty(source));
     supervise(&mut pool, &mut happened, &mut signals, (&client, &name)).await;
     pool.leave();
     let unsent = pool.settler.unsent();

@@ -175,9 +175,6 @@ impl Pool {
                 self.watch.notify_one();
             }
             News::Watched(is_limited) => self.note_watched(is_limited),
-            News::TooOld => {
-                (self.credit.is_watched, self.attempts.consent.has_control) = (true, false)
-            }
             News::Cancelled(cancelled) => {
                 self.cancelled = cancelled;
                 self.stop_cancelled();

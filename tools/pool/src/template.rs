@@ -2,14 +2,11 @@
 //! worker whenever one is needed. So all workers start almost as fast as one.
 
 use std::collections::HashMap;
-use std::ffi::OsStr;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream as StdStream;
 use std::os::unix::process::ExitStatusExt;
-use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use rustix::net::{
@@ -24,7 +21,7 @@ use tokio::sync::oneshot;
 use super::attempts::TaskLimits;
 use super::family::{Doomed, kill_group};
 
-/// Bytes of the longest message of a template: the names of all imported files.
+/// Bytes of the longest message of a template: the limits of all tasks.
 const MESSAGE_BYTES_MAX: usize = 150_000;
 
 /// A running template. It ends when this is dropped.
@@ -32,8 +29,6 @@ const MESSAGE_BYTES_MAX: usize = 150_000;
 pub struct Template {
     pub pid: u32,
     forks: UnboundedSender<Fork>,
-    /// The files whose change makes it outdated.
-    pub files: Vec<PathBuf>,
     pub task_limits: TaskLimits,
 }
 
@@ -76,8 +71,8 @@ impl Template {
         let Some(count) = receive(&control, &mut message).await else {
             return Ok(Import::Failed(format!("python3 has ended: {}", child.wait().await?)));
         };
-        // Limits of tasks follow as JSON. Only older versions of the Python package name files.
-        let mut lines = message[..count].split(|byte| *byte == b'\n').peekable();
+        // Limits of tasks follow as JSON.
+        let mut lines = message[..count].split(|byte| *byte == b'\n');
         if lines.next() != Some(&b"ready"[..]) {
             // The next import may need the ports and locks of this one.
             if let Err(error) = child.wait().await {
@@ -89,13 +84,12 @@ impl Template {
                 None => Import::Failed(text),
             });
         }
-        let limits = lines.next_if(|line| line.starts_with(b"{")).map(serde_json::from_slice);
+        let limits = lines.next().map(serde_json::from_slice);
         let task_limits = limits.transpose()?.unwrap_or_default();
-        let files = lines.map(|line| PathBuf::from(OsStr::from_bytes(line))).collect();
         doomed.0 = None;
         let (forks, wanted) = unbounded_channel();
         tokio::spawn(run(control, child, wanted));
-        Ok(Import::Ready(Self { pid, forks, files, task_limits }))
+        Ok(Import::Ready(Self { pid, forks, task_limits }))
     }
 
     /// Starts a worker with these ends of its channels. Fails if the template has ended.

@@ -12,7 +12,7 @@ use super::worker::State;
 impl Pool {
     /// Notes whether the queue has limits; `None` if the server has not said that.
     pub fn note_watched(&mut self, is_limited: Option<bool>) {
-        (self.credit.is_watched, self.attempts.consent.has_control) = (true, true);
+        self.credit.is_watched = true;
         let Some(is_limited) = is_limited.filter(|it| *it != self.credit.is_limited) else {
             return;
         };

@@ -69,9 +69,9 @@ pub fn run(
     try_queue(&client, &settings.queue_prefix)
         .map_err(|error| LoadError::client("trying a queue of the run", error))?;
     let host = Host::find(settings).map_err(failed)?;
-    let listeners = host.shard_ports().chain([&host.address]).map(|it| idle::resolve(it));
-    let listeners = Result::from_iter(listeners)
-        .map_err(|error| LoadError::failed("looking for the server's addresses", error))?;
+    let address = idle::resolve(&host.address)
+        .map_err(|error| LoadError::failed("looking for the server's address", error))?;
+    let listeners = vec![address; host.welcome.shards + 1];
     let mut run = Check::new(settings, seed, listeners);
     run.load(settings.duration, messages_max, interrupted);
     if interrupted.load(Ordering::Relaxed) {

@@ -22,7 +22,7 @@ pub const INDIRECT: &str = "some shards cannot be reached directly, so others pa
 pub struct Host {
     /// As it was named.
     pub address: String,
-    /// The addresses of the shards, and their partitions.
+    /// The number of shards, and their partitions.
     pub welcome: Welcome,
     server: Server,
     all: Vec<String>,
@@ -52,13 +52,11 @@ impl Host {
 
     /// Returns true if the connections of `earlier` are of no more use.
     pub(super) fn replaces(&self, earlier: &Self) -> bool {
-        let hosts = |it: &Self| it.server.id().map(|id| id.shard_hosts.clone());
         self.address != earlier.address
-            || self.welcome.shards != earlier.welcome.shards
-            || hosts(self) != hosts(earlier)
+            || self.server.id().shard_hosts != earlier.server.id().shard_hosts
     }
 
-    /// Connects to the shard that runs a partition, or without one to the host's own port.
+    /// Connects to the shard that runs a partition, or without one to any shard.
     pub fn connect(&self, partition: Option<usize>) -> Result<Pipeline, Error> {
         match partition.and_then(|partition| self.welcome.shard_of(partition)) {
             Some(shard) => Pipeline::connect_to_shard(&self.server, shard, &self.options),
@@ -68,25 +66,16 @@ impl Host {
 
     /// Returns true if each shard can be reached directly. A firewall may prevent that.
     pub fn reaches_shards(&self) -> bool {
-        (0..self.welcome.shards.len()).all(|shard| {
+        (0..self.welcome.shards).all(|shard| {
             let greeted = Pipeline::connect_to_shard(&self.server, shard, &self.options);
             greeted.is_ok_and(|it| usize::from(it.welcome().shard) == shard)
-        })
-    }
-
-    /// Returns the own port of each shard, or the host's address where that leads nowhere.
-    pub(crate) fn shard_ports(&self) -> impl Iterator<Item = &String> {
-        self.welcome.shards.iter().map(|address| {
-            let greeted = Pipeline::connect(address, &self.options);
-            let is_ours = greeted.is_ok_and(|it| it.server().is_same(&self.server));
-            if is_ours { address } else { &self.address }
         })
     }
 
     /// The shards that can have queues. A server may have more shards than partitions.
     pub fn shards(&self) -> Vec<usize> {
         let Welcome { shards, partitions, .. } = &self.welcome;
-        (0..shards.len()).filter(|shard| partitions.contains(&(*shard as u8))).collect()
+        (0..*shards).filter(|shard| partitions.contains(&(*shard as u8))).collect()
     }
 
     fn first_within(&self, connect_timeout: Duration) -> Result<Self, Error> {

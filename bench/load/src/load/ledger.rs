@@ -119,7 +119,7 @@ impl Ledger {
             progress: 0,
             targets: Vec::new(),
             accounts: vec![Account::default(); queues.len() * groups as usize],
-            tally: Tally::new(host.welcome.shards.len(), settings.rate.is_some()),
+            tally: Tally::new(host.welcome.shards, settings.rate.is_some()),
             put_batch: settings.put_batch(),
             batch: settings.batch,
             groups,

@@ -9,7 +9,7 @@ use ringway_client::{
     Socket, Start,
 };
 use ringway_protocol::GroupId;
-use ringway_protocol::greeting::{ONE_PORT_VERSION, Welcome};
+use ringway_protocol::greeting::Welcome;
 
 use crate::load::draw::{Draw, Trait};
 use crate::load::hosts::{Host, is_crowded, with_room};
@@ -138,7 +138,7 @@ impl Plan {
             dropping: Vec::new(),
             warning: None,
             connections_per_queue: 0,
-            connections_of: vec![0; host.welcome.shards.len()],
+            connections_of: vec![0; host.welcome.shards],
             threads: (0..settings.threads).map(|_| Vec::new()).collect(),
             idle: Vec::new(),
             created: Created::new(settings),
@@ -207,8 +207,7 @@ impl Plan {
 
     fn make_queues(&mut self, client: &Client, settings: &Settings) -> Result<(), LoadError> {
         let shards = self.host.shards();
-        let count =
-            if settings.queues == 0 { self.host.welcome.shards.len() } else { settings.queues };
+        let count = if settings.queues == 0 { self.host.welcome.shards } else { settings.queues };
         for (index, shard) in (0..count).zip(shards.into_iter().cycle()) {
             let name =
                 name_on(shard, &format!("{}{index}", settings.queue_prefix), &self.host.welcome);
@@ -262,12 +261,7 @@ impl Plan {
                 || self.queues.iter().any(|queue| queue.shards.contains(shard))
         };
         let useful = Vec::from_iter(self.host.shards().into_iter().filter(is_useful));
-        let Welcome { shards, partitions, version, .. } = &self.host.welcome;
-        let lacks_port = |shard: &usize| *version < ONE_PORT_VERSION && shards[*shard].is_empty();
-        if settings.shard_aware && useful.iter().any(lacks_port) {
-            let sentence = "--shard-aware: the shards of this older server need ports of their own";
-            return Err(LoadError::Usage(sentence.to_owned()));
-        }
+        let partitions = &self.host.welcome.partitions;
         let (mut users, mut chance) = (vec![0; self.queues.len()], Chance::new(!settings.seed));
         for (index, shard) in (0..settings.connections).zip(useful.into_iter().cycle()) {
             // After a failover, the connection follows the partition of a queue.
@@ -282,7 +276,7 @@ impl Plan {
             });
             let pipeline = pipeline
                 .map_err(|error| LoadError::client(format!("connection {index}"), error))?;
-            let home = usize::from(pipeline.welcome().shard) % shards.len();
+            let home = usize::from(pipeline.welcome().shard) % self.host.welcome.shards;
             let targets = self.choose(settings, home, &mut users, &mut chance)?;
             let thread = match settings.work.subscribe {
                 // Neighbours go to different shards, so each thread loads all of them alike.
@@ -341,7 +335,7 @@ impl Plan {
                 "no queue of the run lives where --route {} wants one for a connection of shard \
                  {home}: the server has {} shards and the run {} queues",
                 if settings.route == Route::Other { "other" } else { "own" },
-                self.host.welcome.shards.len(),
+                self.host.welcome.shards,
                 self.queues.len(),
             )));
         }
@@ -352,7 +346,7 @@ impl Plan {
 /// The shards of the parts of a queue, which lie in neighbouring partitions.
 fn shards_of(queue: QueueId, spread: u16, welcome: &Welcome) -> Vec<usize> {
     let partitions = welcome.partitions.iter().cycle().skip(queue.partition());
-    let parts = usize::from(spread).clamp(1, welcome.shards.len());
+    let parts = usize::from(spread).clamp(1, welcome.shards);
     partitions.take(parts).map(|shard| usize::from(*shard)).collect()
 }
 
@@ -368,8 +362,7 @@ mod tests {
 
     #[test]
     fn a_spread_queue_lies_on_the_shards_of_the_next_partitions() {
-        let (shards, partitions) = (vec![String::new(); 3], vec![2, 0, 1, 2]);
-        let welcome = Welcome { shards, partitions, ..Welcome::default() };
+        let welcome = Welcome { shards: 3, partitions: vec![2, 0, 1, 2], ..Welcome::default() };
         let of = |spread| shards_of(QueueId(0), spread, &welcome);
         assert_eq!([of(0), of(2), of(9)], [vec![2], vec![2, 0], vec![2, 0, 1]]);
     }

@@ -52,7 +52,7 @@ impl Prepared {
         let plan = Plan::make(settings)?;
         let settings = Settings { threads: plan.threads.len(), ..settings.clone() };
         let placement = Placement::of(&settings, &plan.host.address, &plan.first_figures);
-        let mut report = Report::new(plan.host.welcome.shards.len());
+        let mut report = Report::new(plan.host.welcome.shards);
         report.warnings.extend(placement.warning().into_iter().chain(plan.warning.clone()));
         report.shares_cpus = !placement.shared.is_empty();
         let settings = Settings { cpus: placement.cpus, wait: placement.wait, ..settings };

@@ -63,7 +63,7 @@ func (s *Server) Start(flags ...string) error {
 	// A busy host must not end a connection that is slow to greet.
 	process := Command(s.folder, append([]string{"serve", "--listen", s.Address}, s.flags...)...)
 	process.Env = append(process.Env, "RINGWAY_PORT_FILE="+portFile, "RINGWAY_SHARDS=1",
-		"RINGWAY_SHARD_PORTS=0", "RINGWAY_GREETING_TIMEOUT=1m", "RINGWAY_FRAME_TIMEOUT=1m")
+		"RINGWAY_GREETING_TIMEOUT=1m", "RINGWAY_FRAME_TIMEOUT=1m")
 	process.Stderr = log
 	if err := process.Start(); err != nil {
 		return fmt.Errorf("set RINGWAY to the path of the program: %w", err)

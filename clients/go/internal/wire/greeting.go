@@ -7,12 +7,8 @@ import (
 	"strings"
 )
 
-// The versions of the protocol that the client speaks.
-const (
-	VersionMin = 5
-	// Version lets a greeting ask for a shard, and its reply identifies the server.
-	Version = 6
-)
+// Version is that of the protocol that the client speaks.
+const Version = 6
 
 // Optional is the bit in the stream of a greeting that says that the client can do without the
 // connection.
@@ -32,24 +28,20 @@ const (
 
 // Greeting is the reply to the first request of a connection.
 type Greeting struct {
-	Version int
-	// Shard serves the connection. Invariant: it is an index of Shards.
+	// Shard serves the connection. Invariant: it is an index of ShardHosts.
 	Shard         int
 	FrameBytesMax int
 	InFlightMax   int
 	WaitBytesMax  uint32
 	HeartbeatMS   uint32
-	// Shards has the address of each shard, or an empty text.
-	Shards []string
 	// Partitions has the shard of each partition. Invariant: it is not empty, and each entry is an
-	// index of Shards.
+	// index of ShardHosts.
 	Partitions []uint8
 	// Cluster and CreatedMS are 0 for a single server.
 	Cluster   uint64
 	CreatedMS uint64
 	Hosts     []string
-	// Server, DataMS and ShardHosts are zero before version 6.
-	Server Server
+	Server    Server
 	// DataMS is the time at which the data directory was created, or 0 without one.
 	DataMS uint64
 	// ShardHosts has the address of each shard's host, or an empty text.
@@ -66,18 +58,19 @@ type Server struct {
 
 // GreetingBody returns the body of the first request.
 func GreetingBody(token string) []byte {
-	return Body("RWAY").U16(VersionMin).U16(Version).U16(uint16(len(token))).U16(0).Text(token)
+	return Body("RWAY").U16(Version).U16(Version).U16(uint16(len(token))).U16(0).Text(token)
 }
 
 // ParseGreeting decodes the reply to the first request.
 func ParseGreeting(body []byte) (*Greeting, error) {
 	r := NewReader(body)
-	g := &Greeting{Version: int(r.U16()), Shard: int(r.U16()), FrameBytesMax: int(r.U32())}
+	version := r.U16()
+	g := &Greeting{Shard: int(r.U16()), FrameBytesMax: int(r.U32())}
 	payloadBytes, _ := r.U32(), r.U32()
 	g.InFlightMax, g.WaitBytesMax, g.HeartbeatMS = int(r.U32()), r.U32(), r.U32()
 	shards, _ := r.U16(), r.U16()
 	for range r.Count(uint32(shards), 1) {
-		g.Shards = append(g.Shards, r.Text())
+		r.Text() // it has no meaning
 	}
 	partitions, _ := r.U16(), r.U16()
 	g.Partitions = r.Bytes(int(partitions))
@@ -85,20 +78,18 @@ func ParseGreeting(body []byte) (*Greeting, error) {
 	for range r.U8() {
 		g.Hosts = append(g.Hosts, r.Text())
 	}
-	if g.HasIdentity() {
-		g.DataMS = r.U64()
-		g.Server = Server{Host: r.U64(), Via: r.U64(), Start: r.U64()}
-		r.Text() // the version of the program
-		for range g.Shards {
-			g.ShardHosts = append(g.ShardHosts, r.Text())
-		}
+	g.DataMS = r.U64()
+	g.Server = Server{Host: r.U64(), Via: r.U64(), Start: r.U64()}
+	r.Text() // the version of the program
+	for range r.Count(uint32(shards), 1) {
+		g.ShardHosts = append(g.ShardHosts, r.Text())
 	}
-	valid := r.Err() == nil && g.Version >= VersionMin && g.Version <= Version &&
-		len(g.Partitions) > 0 && g.Shard < len(g.Shards) &&
+	valid := r.Err() == nil && version == Version &&
+		len(g.Partitions) > 0 && g.Shard < len(g.ShardHosts) &&
 		g.FrameBytesMax >= frameBytesMin && g.FrameBytesMax <= frameBytesMax &&
 		g.InFlightMax >= inFlightMin && payloadBytes >= payloadBytesMax
 	for _, shard := range g.Partitions {
-		valid = valid && int(shard) < len(g.Shards)
+		valid = valid && int(shard) < len(g.ShardHosts)
 	}
 	if !valid {
 		return nil, ErrMalformed
@@ -106,30 +97,22 @@ func ParseGreeting(body []byte) (*Greeting, error) {
 	return g, nil
 }
 
-// HasIdentity returns true if the server identifies itself, and has one port for all shards.
-func (g *Greeting) HasIdentity() bool { return g.Version >= 6 }
-
 // Dataset identifies the queues of the server. It stays the same through a restart or a failover
-// that keeps them. It is 0 before version 6.
+// that keeps them.
 func (g *Greeting) Dataset() uint64 { return cmp.Or(g.DataMS, g.Server.Start) }
 
 // IsPassedOn returns true if the server says that a follower passes the connection on.
 func (g *Greeting) IsPassedOn() bool { return g.Server.Via != g.Server.Host }
 
-// Trusts returns true if a further connection has reached the same server or cluster, as far as
-// the version of this greeting can tell.
+// Trusts returns true if a further connection has reached the same server or cluster.
 func (g *Greeting) Trusts(further *Greeting) bool {
-	if further.Cluster != g.Cluster || further.Version < g.Version {
-		return false
-	}
-	return g.Cluster != 0 ||
-		further.Server.Start == g.Server.Start && len(further.Shards) == len(g.Shards)
+	return further.Cluster == g.Cluster &&
+		(g.Cluster != 0 || further.Server.Start == g.Server.Start)
 }
 
-// HasShardsOf returns true if both greetings have their shards at the same addresses.
+// HasShardsOf returns true if both greetings have their shards on the same hosts.
 func (g *Greeting) HasShardsOf(other *Greeting) bool {
-	return slices.Equal(g.Shards, other.Shards) &&
-		(g.Version != other.Version || slices.Equal(g.ShardHosts, other.ShardHosts))
+	return slices.Equal(g.ShardHosts, other.ShardHosts)
 }
 
 // ShardOf returns the shard of a partition. Numbers beyond the last partition count round.

@@ -50,7 +50,6 @@ if TYPE_CHECKING:
         Settled,
         Transferred,
     )
-    from ringway.engine import State
     from ringway.errors import (
         ClientClosed,
         Conflict,
@@ -97,8 +96,9 @@ if TYPE_CHECKING:
         Unsupported,
         UnsupportedVersion,
     )
-    from ringway.settings import Settings
-    from ringway.tasks import Task, Tasks, current_job
+    from ringway.network.engine import State
+    from ringway.network.settings import Settings
+    from ringway.tasks.app import Task, Tasks, current_job
 
 _HOMES = {
     "ringway.blocking": "Call Client Consumer Flow Group JobHandle Message Pushed Queue Run "
@@ -112,9 +112,9 @@ _HOMES = {
     "ringway.core.records": "NewMessage",
     "ringway.core.replies": "Binding Browsed Description GroupFigures Listed Moved Placed "
     "Published Removed Settled Transferred",
-    "ringway.engine": "State",
-    "ringway.settings": "Settings",
-    "ringway.tasks": "Task Tasks current_job",
+    "ringway.network.engine": "State",
+    "ringway.network.settings": "Settings",
+    "ringway.tasks.app": "Task Tasks current_job",
 }
 """Which module has which names; the others are errors. They are imported when they are used: a
 worker process needs neither asyncio nor the client."""

@@ -39,12 +39,12 @@ pub(super) fn greeted_by_any(
         }
         match told.recv_timeout(until.map_or(NEXT, |it| it.duration_since(Instant::now()))) {
             Ok(Ok(new)) => {
-                let cluster = new.1.server.cluster;
+                let cluster = new.1.server.welcome.cluster;
                 greeted.push(new);
-                let votes = greeted.iter().filter(|it| it.1.server.cluster == cluster).count();
-                // Earlier versions do not name their cluster.
-                if cluster.is_none() || cluster == known || 2 * votes > count {
-                    greeted.retain(|it| it.1.server.cluster == cluster);
+                let votes =
+                    greeted.iter().filter(|it| it.1.server.welcome.cluster == cluster).count();
+                if Some(cluster) == known || 2 * votes > count {
+                    greeted.retain(|it| it.1.server.welcome.cluster == cluster);
                     return Ok(greeted.swap_remove(0).1);
                 }
                 until.get_or_insert(Instant::now() + CONTRADICTION.min(options.connect_timeout));
@@ -69,16 +69,21 @@ fn without_majority(
 ) -> Result<Greeted, String> {
     let (host, first) = greeted.swap_remove(0);
     let remedy = "`ringway cluster ls` shows the cluster of each host";
-    if let Some((other, _)) = greeted.iter().find(|it| it.1.server.cluster != first.server.cluster)
+    if let Some((other, _)) =
+        greeted.iter().find(|it| it.1.server.welcome.cluster != first.server.welcome.cluster)
     {
         return Err(format!("{host} and {other} belong to different clusters: {remedy}"));
     }
     // A cluster that was recovered has another id, but the same queues.
-    match known.zip(first.server.cluster) {
-        Some((known, new)) if known.id != 0 && known.created_ms != new.created_ms => Err(format!(
-            "{host} belongs to a different cluster than before, and no majority of the hosts \
+    match known {
+        Some(known)
+            if known.id != 0 && known.created_ms != first.server.welcome.cluster.created_ms =>
+        {
+            Err(format!(
+                "{host} belongs to a different cluster than before, and no majority of the hosts \
              confirms that: {remedy}"
-        )),
+            ))
+        }
         _ => Ok(first),
     }
 }

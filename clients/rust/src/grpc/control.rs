@@ -149,13 +149,7 @@ impl Client {
             headers,
         };
         let request = proto::SetScheduleRequest { queue: queue.into(), rule: Some(rule) };
-        let set = call!(self.set_schedule(request), Harmless).map(full_schedule)?;
-        // An earlier server ignores fields that it does not know.
-        if set.attributes != *attributes {
-            let sentence = "the server has set the schedule without its attributes: upgrade it";
-            return Err(invalid(Code::Unsupported, sentence));
-        }
-        Ok(set)
+        call!(self.set_schedule(request), Harmless).map(full_schedule)
     }
 
     /// Deletes a schedule, and returns it as it was.

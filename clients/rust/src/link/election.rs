@@ -79,7 +79,13 @@ pub(crate) fn learn_hosts(address: &str, options: &Options, state: &Arc<ClientSt
             if let Some(Ok(Greeted { server: found, .. })) =
                 found.filter(|_| known.named.len() < HOSTS_ENOUGH)
             {
-                known.named.extend(found.hosts.into_iter().filter(|_| found.cluster == cluster));
+                known.named.extend(
+                    found
+                        .welcome
+                        .hosts
+                        .into_iter()
+                        .filter(|_| Some(found.welcome.cluster) == cluster),
+                );
                 known.named.sort();
                 known.named.dedup();
             }
@@ -115,7 +121,8 @@ fn ask_others<'a>(
     let greet = |host: &String| {
         let (host, options) = (host.clone(), Options { observer: None, ..options.clone() });
         usize::from(ask(tell, false, move || {
-            let ours = Some(greeted_by(&host, &options)?).filter(|it| it.server.cluster == cluster);
+            let ours = Some(greeted_by(&host, &options)?)
+                .filter(|it| Some(it.server.welcome.cluster) == cluster);
             ours.ok_or_else(|| Error::Unusable("the host belongs to another cluster".to_owned()))
         }))
     };
@@ -180,9 +187,6 @@ pub(crate) struct Liveness {
     quiet: Duration,
     inquiry: Option<Inquiry>,
     server: Server,
-    /// Where an inquiry greets it again. An old server cannot be recognized, so its name must not
-    /// be resolved anew.
-    address: String,
     options: Arc<Options>,
     state: Arc<ClientState>,
 }
@@ -203,19 +207,15 @@ struct Inquiry {
 
 impl Liveness {
     pub fn new(greeted: &Greeted, options: &Arc<Options>, state: &Arc<ClientState>) -> Self {
-        let is_cluster = !greeted.server.hosts.is_empty() || !state.hosts.known().given.is_empty();
+        let is_cluster =
+            !greeted.server.welcome.hosts.is_empty() || !state.hosts.known().given.is_empty();
         let quiet = if is_cluster { options.heartbeat.min(QUIET) } else { options.heartbeat };
-        let address = match (&greeted.server.id, greeted.stream.socket.peer_addr()) {
-            (None, Ok(address)) => address.to_string(),
-            _ => greeted.server.address.clone(),
-        };
         Self {
             heard: Instant::now(),
             asked: None,
             quiet,
             inquiry: None,
             server: greeted.server.clone(),
-            address,
             options: Arc::clone(options),
             state: Arc::clone(state),
         }
@@ -266,11 +266,10 @@ impl Liveness {
         let Some(mut inquiry) = self.inquiry.take() else { return false };
         while let Ok((is_own, answer)) = inquiry.answers.try_recv() {
             match answer.map(|greeted| greeted.server) {
-                Ok(_) if self.server.id.is_none() && is_own => inquiry.is_own_there = true,
-                Ok(found) if found.id.is_some() && found.has_same_path(&self.server) => {
+                Ok(found) if found.has_same_path(&self.server) => {
                     inquiry.is_own_there = true;
                 }
-                Ok(found) if found.cluster == self.server.cluster => {
+                Ok(found) if found.welcome.cluster == self.server.welcome.cluster => {
                     (inquiry.other, inquiry.is_shared) = (Some(found), inquiry.is_shared || is_own);
                     if is_own && !inquiry.is_own_there && inquiry.own_greetings < OWN_GREETINGS.1 {
                         self.greet_own(&mut inquiry);
@@ -289,7 +288,7 @@ impl Liveness {
             self.greet_own(&mut inquiry);
         }
         let is_late = inquiry.began.elapsed() >= GRACE;
-        let is_newer = |other: &mut Server| is_late || other.places().ne(self.server.places());
+        let is_newer = |other: &mut Server| is_late || other.places() != self.server.places();
         let other = inquiry.other.take_if(|other| !inquiry.is_own_there && is_newer(other));
         self.inquiry = Some(inquiry);
         other.map(|server| self.state.tell_of_election(server)).is_some()
@@ -301,7 +300,7 @@ impl Liveness {
         given.sort();
         given.dedup();
         // Hosts may all advertise the address of their load balancer.
-        given.get(1).or(self.server.hosts.get(1))?;
+        given.get(1).or(self.server.welcome.hosts.get(1))?;
         let ((tell, answers), began) = (mpsc::channel(), Instant::now());
         let (own_greetings, is_shared, other, is_own_there) = Default::default();
         let mut inquiry =
@@ -309,20 +308,20 @@ impl Liveness {
         for _ in 0..if self.may_be_shared() { OWN_GREETINGS.0 } else { 1 } {
             self.greet_own(&mut inquiry).then_some(())?;
         }
-        let others = given.iter().filter(|it| **it != self.address);
+        let others = given.iter().filter(|it| **it != self.server.address);
         ask_others(&inquiry.tell, others, cluster, &self.options);
         Some(inquiry)
     }
 
     /// Returns true if the own address may stand for all hosts.
     fn may_be_shared(&self) -> bool {
-        let named = self.server.hosts.iter().filter(|host| **host == self.address);
-        self.server.id.is_some() && named.count() != 1
+        let named = self.server.welcome.hosts.iter().filter(|host| **host == self.server.address);
+        named.count() != 1
     }
 
     /// Returns false if the process cannot start a thread for that.
     fn greet_own(&self, inquiry: &mut Inquiry) -> bool {
-        let own = self.address.clone();
+        let own = self.server.address.clone();
         let options = Options { observer: None, ..Options::clone(&self.options) };
         inquiry.own_greetings += 1;
         ask(&inquiry.tell, true, move || greeted_by(&own, &options))

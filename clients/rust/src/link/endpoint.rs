@@ -113,18 +113,18 @@ impl<L: Link> Endpoint<L> {
         };
         let link = L::connect(greet, &self.options, &self.state).await?;
         let server = &link.shared().server;
-        self.state.hosts.known().named.clone_from(&server.hosts);
+        self.state.hosts.known().named.clone_from(&server.welcome.hosts);
         if self.way.is_none() {
-            server.cluster.inspect(|it| self.state.hosts.known().cluster = Some(*it));
+            self.state.hosts.known().cluster = Some(server.welcome.cluster);
             self.note_dataset(server.dataset());
             election::learn_hosts(&self.address, &self.options, &self.state);
         }
         Ok(link)
     }
 
-    fn note_dataset(&self, dataset: Option<u64>) {
-        let before = std::mem::replace(&mut self.state.hosts.known().dataset, dataset);
-        if before.zip(dataset).is_some_and(|(before, now)| before != now) {
+    fn note_dataset(&self, dataset: u64) {
+        let before = self.state.hosts.known().dataset.replace(dataset);
+        if before.is_some_and(|before| before != dataset) {
             log::warn!(
                 "another server answers at {}, or the server has restarted without its data",
                 self.address
@@ -136,8 +136,7 @@ impl<L: Link> Endpoint<L> {
     pub fn end_if_replaced(&self, later: &Server) {
         let Some(link) = self.inner().link.clone() else { return };
         let server = &link.shared().server;
-        let own = server.places().nth(server.welcome.shard.into());
-        if !later.places().any(|place| Some(place) == own) {
+        if !later.places().contains(&server.places()[usize::from(server.welcome.shard)]) {
             link.end(Loss::Closed);
         }
     }
@@ -188,7 +187,7 @@ impl<L: Link> Endpoint<L> {
 
     /// Whether there is a connection whose greeting has other addresses of shards than `known`.
     pub fn names_others(&self, known: &Server) -> bool {
-        let differs = |link: &Arc<L>| link.shared().server.places().ne(known.places());
+        let differs = |link: &Arc<L>| link.shared().server.places() != known.places();
         self.inner().link.as_ref().is_some_and(differs)
     }
 
@@ -292,7 +291,9 @@ impl<L: Link> Endpoint<L> {
         if !stands && std::mem::take(&mut inner.is_up) {
             let is_clean = inner.link.as_ref().is_some_and(|it| it.shared().mux().has_clean_end());
             let is_planned = is_clean || error.code() == Some(Code::Draining);
-            if !is_planned && inner.link.iter().any(|it| !it.shared().server.hosts.is_empty()) {
+            if !is_planned
+                && inner.link.iter().any(|it| !it.shared().server.welcome.hosts.is_empty())
+            {
                 self.state.tell_of_outage();
             }
             self.state.has_lost(is_planned);

@@ -209,7 +209,7 @@ impl<L: Link> Hub<L> {
                 }
             }
         };
-        let count = if self.options.shard_aware { server.welcome.shards.len() } else { 0 };
+        let count = if self.options.shard_aware { server.welcome.shards } else { 0 };
         let endpoints = (0..count).map(shard).collect();
         let shards = Arc::new(Shards { server: Some(server.clone()), endpoints });
         *self.shards.write().unwrap_or_else(PoisonError::into_inner) = shards;
@@ -300,10 +300,6 @@ impl<L: Link> Hub<L> {
             if error.ends_connection() {
                 endpoint.lost(&error);
             }
-            // An old server would end each further connection as well.
-            if call.kind == Kind::Control && error.code() == Some(Code::UnknownKind) {
-                return Err(error);
-            }
             if before.is_none() {
                 until = to_connect();
             }
@@ -375,7 +371,7 @@ impl<L: Link> Shards<L> {
             To::Name(name) => welcome.shard_named(name),
             To::Any => return None,
         };
-        let is_there = usize::from(welcome.shard) == number && !server.may_be_passed_on();
+        let is_there = usize::from(welcome.shard) == number && !server.is_passed_on();
         self.endpoints.get(number).filter(|_| !is_there)
     }
 }

@@ -223,7 +223,7 @@ impl<L: Link> Drop for Begun<L> {
             shared.chunks.fetch_sub(1, Ordering::Relaxed);
         }
         if let Some(ticket) = self.ticket {
-            shared.mux().abandon(ticket, shared.server.welcome.version);
+            shared.mux().abandon(ticket);
             shared.room.notify_additional(1);
             self.link.nudge();
         }

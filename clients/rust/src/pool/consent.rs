@@ -12,11 +12,9 @@ use tokio::time::sleep;
 
 use super::{Claim, News, Outlet, PAUSE};
 use crate::tokio::Client;
-use crate::{Code, Error, JobBegin, JobBegun};
+use crate::{Error, JobBegin, JobBegun};
 
-/// How long the pool does not report to a server that has not understood a report.
-const UPGRADE_EVERY: Duration = Duration::from_secs(10);
-/// How often a busy pool names its failure handlers. During a deploy, an old pool replaces them.
+/// How often a busy pool names its failure handlers. During a deploy, other pools replace them.
 const HANDLERS_EVERY: Duration = Duration::from_secs(10);
 
 /// The facts that decide which jobs have to wait for the server's reply.
@@ -28,10 +26,6 @@ pub struct Consent<J> {
     moves_sessions: bool,
     /// The queue's limit of attempts, once it is known; 0 for none.
     pub queue_limit: Option<u32>,
-    /// Whether the server has job control. An older one would end the connection.
-    pub has_control: bool,
-    /// When the server last said that it takes no reports.
-    refused: Option<Instant>,
     /// The sources and partitions whose subscriptions have begun a job.
     known: HashSet<(usize, usize)>,
     /// The failure handler of each task, or an empty name.
@@ -53,20 +47,9 @@ pub enum Verdict {
 
 impl<J: 'static> Consent<J> {
     pub fn new(client: Client, news: Outlet<J>, workers: usize, moves_sessions: bool) -> Self {
-        let (queue_limit, has_control, refused, known) = Default::default();
+        let (queue_limit, known) = Default::default();
         let (workers, (handlers, named)) = (workers as u32, Default::default());
-        Self {
-            client,
-            news,
-            workers,
-            moves_sessions,
-            queue_limit,
-            has_control,
-            refused,
-            known,
-            handlers,
-            named,
-        }
+        Self { client, news, workers, moves_sessions, queue_limit, known, handlers, named }
     }
 
     /// Sets the failure handlers of the pool's tasks, which the server gets before the next job.
@@ -84,11 +67,6 @@ impl<J: 'static> Consent<J> {
                 .is_none_or(|at| job.arrived > *at + HANDLERS_EVERY)
     }
 
-    /// Whether the server takes reports. Otherwise each delivery counts as an attempt.
-    pub fn is_taken(&self) -> bool {
-        self.has_control && self.refused.is_none_or(|at| at.elapsed() >= UPGRADE_EVERY)
-    }
-
     /// Whether the server has accepted a report on this connection.
     pub fn is_known(&self) -> bool {
         !self.known.is_empty()
@@ -103,7 +81,7 @@ impl<J: 'static> Consent<J> {
                 |limit| limit == 1,
             );
         let is_first = || !self.known.contains(&subscription(job)) || self.are_handlers_due(job);
-        !job.is_reported && (may_be_last || is_late || is_first()) && self.is_taken()
+        !job.is_reported && (may_be_last || is_late || is_first())
     }
 
     /// Asks the server. [`News::Begun`] follows, for [`Consent::note`].
@@ -124,7 +102,7 @@ impl<J: 'static> Consent<J> {
                 log::warn!("the server has not stored the failure handlers of the tasks: {error}");
             }
             let reply = client.begin_job(queue, &report).await;
-            if reply.as_ref().is_err_and(|error| !is_too_old(error)) {
+            if reply.is_err() {
                 // The job returns to the queue, and would come back at once.
                 sleep(PAUSE).await;
             }
@@ -138,10 +116,6 @@ impl<J: 'static> Consent<J> {
             Ok(JobBegun::Noted) => {
                 self.known.insert(subscription(job));
                 job.is_reported = true;
-            }
-            Err(error) if is_too_old(&error) => {
-                log::debug!("the pool fetches no jobs in advance: {error}");
-                self.refused = Some(Instant::now());
             }
             Ok(JobBegun::Stale) => return Verdict::Forget,
             Ok(JobBegun::Cancelled) => return Verdict::Return,
@@ -158,13 +132,12 @@ impl<J: 'static> Consent<J> {
     pub fn forget(&mut self, source: usize) {
         self.known.retain(|(of_source, _)| *of_source != source);
         self.named.retain(|(of_source, _), _| *of_source != source);
-        self.refused = None;
     }
 
     /// Reports a job that has run for a while, so that its attempt is shown, and counts also after
     /// a restart of the server.
     pub fn report_running(&self, job: &mut Claim) {
-        if job.is_reported || !self.is_taken() {
+        if job.is_reported {
             return;
         }
         let report = JobBegin { is_running: true, ..self.report_of(job) };
@@ -191,9 +164,4 @@ impl<J: 'static> Consent<J> {
 
 fn subscription(job: &Claim) -> (usize, usize) {
     (job.lease.source, job.lease.taken.lease.partition())
-}
-
-/// Whether the server, or a member of its cluster, is too old for a request.
-pub(super) fn is_too_old(error: &Error) -> bool {
-    matches!(error.code(), Some(Code::InvalidOption | Code::Unsupported))
 }

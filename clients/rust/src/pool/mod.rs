@@ -54,8 +54,6 @@ pub enum News<J> {
     Described(u32),
     /// Whether the queue has limits; `None` if the question has failed.
     Watched(Option<bool>),
-    /// The server has no job control.
-    TooOld,
     /// The jobs with these sequences were cancelled.
     Cancelled(Option<(QueueId, HashSet<u64>)>),
     /// This job runs without a subscription, and was cancelled.

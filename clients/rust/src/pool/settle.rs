@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::consent::is_too_old;
 use super::orphans;
 use super::progress::Progress;
 use super::{ByIdentity, Claim, Demand, Identity, Lease, News, Outlet};
@@ -385,18 +384,12 @@ impl<J: 'static> Settler<J> {
             }
             if let Err(JobError { is_postponed: true, retry: Retry::After(delay), .. }) = &*outcome
             {
-                // A server that cannot postpone a job retries it.
                 let reply = client.postpone(&taken, range.first, *delay).await;
-                if !reply.as_ref().is_err_and(is_too_old) {
-                    return news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
-                }
+                return news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
             }
             if let Err(JobError { is_refused: true, error, .. }) = &*outcome {
-                // A server that cannot pass the job on lets it fail.
-                let reply = client.hub.refuse_job(&taken, range.first).await;
-                if let Some(reply) =
-                    reply.transpose().filter(|it| !it.as_ref().is_err_and(is_too_old))
-                {
+                // The job fails if no other pool can run it.
+                if let Some(reply) = client.hub.refuse_job(&taken, range.first).await.transpose() {
                     return news.send(News::Settled(Settled(vec![identity], taken.lease, reply)));
                 }
                 log_failure(identity, &lease, attempt, error);

@@ -5,14 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{News, Outlet, PAUSE};
+use crate::Error;
 use crate::tokio::Client;
-use crate::{Code, Error};
-
-/// How often a server without job control is asked whether it has been upgraded.
-const UPGRADE_EVERY: Duration = Duration::from_secs(10);
 
 /// Asks about the queue of a pool, with one request at a time.
 pub struct Watcher<J> {
@@ -29,15 +26,10 @@ impl<J> Watcher<J> {
         self.wanted.notified().await;
         loop {
             let Err(error) = self.follow().await;
-            let is_too_old = error.code() == Some(Code::Unsupported);
-            self.news.send(if is_too_old { News::TooOld } else { News::Watched(None) });
-            if is_too_old {
-                self.await_upgrade().await;
-            } else {
-                // The source logs a missing server, queue or permission.
-                log::debug!("the pool cannot ask for cancelled jobs: {error}");
-                timeout(PAUSE, self.wanted.notified()).await.unwrap_or_default();
-            }
+            self.news.send(News::Watched(None));
+            // The source logs a missing server, queue or permission.
+            log::debug!("the pool cannot ask for cancelled jobs: {error}");
+            timeout(PAUSE, self.wanted.notified()).await.unwrap_or_default();
         }
     }
 
@@ -64,16 +56,5 @@ impl<J> Watcher<J> {
         let queue = client.open(queue).await?;
         news.send(News::Cancelled(Some((queue, sequences.into_iter().collect()))));
         Ok(())
-    }
-
-    /// An old server ends the connection that asks, so that must not be the one with the jobs.
-    async fn await_upgrade(&self) {
-        loop {
-            sleep(UPGRADE_EVERY).await;
-            let client = self.client.another();
-            if client.queue(&self.queue).watch_jobs().await.is_ok() {
-                return;
-            }
-        }
     }
 }

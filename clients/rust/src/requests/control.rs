@@ -342,13 +342,7 @@ impl<L: Link> Hub<L> {
         let write = |outbox: &mut Outbox, number| outbox.request(&request, number);
         let call = Call { kind: Kind::Control, queue: QueueId(0), write: &write };
         let read = read!(Reply::Control(json) => json.to_owned());
-        match self.ask((To::queue(queue), again), &call, deadline, read).await {
-            Err(error) if error.code() == Some(Code::UnknownKind) => {
-                let sentence = "the server is too old for job control: upgrade it".to_owned();
-                Err(Error::Refused { code: Code::Unsupported, sentence })
-            }
-            reply => reply,
-        }
+        self.ask((To::queue(queue), again), &call, deadline, read).await
     }
 }
 

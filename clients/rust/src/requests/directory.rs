@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Instant;
 
 use ringway_protocol::request::{DEFAULT_GROUP_NAME, GroupFlags};
 use ringway_protocol::{GroupId, Level, QueueId, QueueOptions};
@@ -73,23 +73,17 @@ pub(super) struct RememberedGroup {
     pub is_restored: bool,
 }
 
-/// When an id was learned, by two clocks: the monotonic one stops while the host sleeps, and the
-/// wall clock can be set.
+/// When an id was learned.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     pub at: Instant,
-    wall: SystemTime,
-    /// Identifies the queues of the server that the client used then, unless that is too old.
+    /// Identifies the queues of the server that the client used then.
     pub dataset: Option<u64>,
 }
 
 impl Moment {
     pub fn now(dataset: Option<u64>) -> Self {
-        Self { at: Instant::now(), wall: SystemTime::now(), dataset }
-    }
-
-    pub fn elapsed(self) -> Duration {
-        self.at.elapsed().max(self.wall.elapsed().unwrap_or_default())
+        Self { at: Instant::now(), dataset }
     }
 }
 

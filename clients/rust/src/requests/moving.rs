@@ -3,12 +3,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ringway_protocol::limits::MOVE_MESSAGES_MAX;
-use ringway_protocol::name::DEAD_LETTER_SUFFIX;
-use ringway_protocol::reply::Moved;
-use ringway_protocol::request::{HeaderFilter, Move};
-use ringway_protocol::{Code, GroupId, QueueId, Reply, Request};
-use ringway_requests::definition::Value;
+use ringway_protocol::request::HeaderFilter;
+use ringway_protocol::{Code, GroupId, QueueId};
 use ringway_requests::queues::{self, MOVE_UNFINISHED, MoveState};
 use ringway_requests::words::{self, Ask};
 
@@ -88,10 +84,7 @@ client_methods! {
     ) -> Result<MovedAll, Error> {
         let options = MoveOptions { filter, redrive: true, ..Default::default() };
         let wanted = words::Move { dead_letters: true, ..task(&options) };
-        match self.try_task(queue, wanted).await? {
-            Some(moved) => whole(moved),
-            None => self.redrive_in_steps(queue, &options).await.and_then(whole),
-        }
+        self.run_task(queue, wanted).await.and_then(whole)
     }
 
     /// Stops the moves and redrives for which this client is waiting, and returns their number.
@@ -139,69 +132,14 @@ impl<L: Link> Hub<L> {
             wanted.to = Some(self.describe(to).await?.name);
         }
         wanted.group = self.directory.current_group(from, options.group).0;
-        match self.try_task(from, wanted).await? {
-            Some(moved) => Ok(moved),
-            None => self.move_in_steps(from, to, options).await,
-        }
-    }
-
-    /// Lets the server move messages. Returns `None` if it is too old, and nothing has begun.
-    async fn try_task(
-        &self,
-        queue: QueueId,
-        wanted: words::Move,
-    ) -> Result<Option<MovedAll>, Error> {
-        let mut awaited = None;
-        let moved = self.if_known(async {
-            let task = awaited.insert(Arc::new(AwaitedMove { queue, id: wanted.id.clone() }));
-            self.moves().retain(|it| it.strong_count() > 0);
-            self.moves().push(Arc::downgrade(task));
-            self.run_task(queue, wanted).await
-        });
-        let moved = moved.await?;
-        if moved.is_none() && awaited.is_some() {
-            let sentence = "a host with an older version has taken over: if the move has begun, it \
-                continues when an upgraded host leads";
-            return Err(Error::Refused { code: Code::Conflict, sentence: sentence.into() });
-        }
-        Ok(moved)
-    }
-
-    /// Returns the dead letters of a queue on a server that is too old to follow them.
-    async fn redrive_in_steps(
-        &self,
-        queue: QueueId,
-        options: &MoveOptions<'_>,
-    ) -> Result<MovedAll, Error> {
-        let name = self.describe(queue).await?.name;
-        let own = format!("{name}{DEAD_LETTER_SUFFIX}");
-        let shared = match self.options_of(queue).await?.get("dead_letters") {
-            Some(Value::Text(target)) if !target.is_empty() && *target != own => {
-                Some(target.clone())
-            }
-            _ => None,
-        };
-        if shared.is_some() && options.filter.is_some() {
-            let sentence = "the server is too old to select dead letters that have moved on".into();
-            return Err(Error::Refused { code: Code::Unsupported, sentence });
-        }
-        let died_here = Some(HeaderFilter { name: "ringway-queue", value: name.as_bytes() });
-        let mut sum = MovedAll::default();
-        for (from, filter) in
-            shared.map(|it| (it, died_here)).into_iter().chain([(own, options.filter)])
-        {
-            let from = match self.open(&from).await {
-                Err(why) if why.code() == Some(Code::NoSuchQueue) => continue,
-                opened => opened?,
-            };
-            let part = self.move_in_steps(from, None, &MoveOptions { filter, ..*options }).await?;
-            (sum.moved, sum.refused) = (sum.moved + part.moved, sum.refused + part.refused);
-        }
-        Ok(sum)
+        self.run_task(from, wanted).await
     }
 
     /// Begins a move, and asks for it again until it has ended.
     async fn run_task(&self, queue: QueueId, mut wanted: words::Move) -> Result<MovedAll, Error> {
+        let awaited = Arc::new(AwaitedMove { queue, id: wanted.id.clone() });
+        self.moves().retain(|it| it.strong_count() > 0);
+        self.moves().push(Arc::downgrade(&awaited));
         let mut waiting = Waiting::new(Duration::MAX, &self.options);
         loop {
             wanted.wait_ms = waiting.next_request().unwrap_or(0);
@@ -228,43 +166,5 @@ impl<L: Link> Hub<L> {
                 }
             }
         }
-    }
-
-    /// Moves messages on a server that is too old to do that by itself.
-    async fn move_in_steps(
-        &self,
-        from: QueueId,
-        to: Option<QueueId>,
-        options: &MoveOptions<'_>,
-    ) -> Result<MovedAll, Error> {
-        let MoveOptions { group, messages_max, filter, redrive } = *options;
-        let figures = self.stat_queue(from).await?;
-        let (from, to) = (self.directory.current(from), to.map(|to| self.directory.current(to)));
-        let group = self.directory.current_group(from, group);
-        // Messages that arrive during the move are not counted, since a queue that fills as fast as
-        // it is emptied would never be done.
-        let mut left = match messages_max {
-            Some(most) => most,
-            None => figures.get(0, "messages").max(figures.get(0, "ready")),
-        };
-        let mut sum = MovedAll::default();
-        while left > 0 {
-            let limit = left.min(MOVE_MESSAGES_MAX.into()) as u32;
-            let wanted = Request::Move(Move { from, to, group, limit, redrive, filter });
-            let moved = self.call(&wanted, read!(Reply::Moved(moved) => moved)).await?;
-            let Moved { moved, refused, more } = moved;
-            sum.moved += u64::from(moved);
-            // Refused messages stay at the front and are tried again, so only the last count is
-            // valid.
-            sum.refused = refused.into();
-            left = left.saturating_sub(moved.into());
-            // A request may move nothing because it only saw messages that the filter excludes;
-            // then the next one continues. After a refusal the next one would meet the same
-            // messages.
-            if !more || moved == 0 && refused > 0 {
-                break;
-            }
-        }
-        Ok(sum)
     }
 }

@@ -231,11 +231,11 @@ client_methods! {
     }
 
     /// Identifies the server's queues. The number changes only if a restart has lost them.
-    fn dataset(&self) -> Result<Option<u64>, Error> {
+    fn dataset(&self) -> Result<u64, Error> {
         Ok(self.bootstrap(Some(self.deadline().at)).await?.shared().server.dataset())
     }
 
-    /// The server's limits and the addresses of its shards.
+    /// The server's limits, its shards and its partitions.
     fn welcome(&self) -> Result<Welcome, Error> {
         let link = self.bootstrap(Some(self.deadline().at)).await?;
         Ok(link.shared().server.welcome.clone())

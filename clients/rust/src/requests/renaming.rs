@@ -159,7 +159,6 @@ impl<L: Link> Hub<L> {
         let level = level.and_then(|(_, level)| Level::from_number(level.try_into().ok()?));
         Ok(match level {
             Some(Level::Memory) => Level::OnlyMemory,
-            // Older servers have no such figure, and accept no level but their usual one.
             level => level.unwrap_or_default(),
         })
     }

@@ -11,7 +11,6 @@
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use ringway_protocol::reply::SHARD_COLUMNS;
 use ringway_protocol::request::{Binding, ChangeGroup, DEFAULT_GROUP_NAME, GroupOperation, Start};
 use ringway_protocol::{Code, Pattern, QueueId, QueueOptions, Reply, Request};
 use ringway_requests::definition::{Definition, Patch};
@@ -21,7 +20,7 @@ use ringway_requests::words::{
 use ringway_workflows::words::Ask as FlowAsk;
 
 use super::directory::{Moment, Remembered, RememberedGroup};
-use super::queues::{declared, figures, opened};
+use super::queues::{declared, opened};
 use crate::error::Error;
 use crate::link::hub::{Hub, To};
 use crate::link::{Deadline, Link};
@@ -379,20 +378,7 @@ impl<L: Link> Hub<L> {
         deadline: Deadline,
     ) -> Result<bool, Error> {
         let (link, _) = self.link(To::queue(queue), deadline.at, Duration::ZERO).await?;
-        if link.shared().since <= learned.at {
-            return Ok(false);
-        }
-        if let Some((before, now)) = learned.dataset.zip(link.shared().server.dataset()) {
-            return Ok(before != now);
-        }
-        // An older server shows only its age, and counts as new without that. The time is read
-        // before the request, so that the round trip does not count.
-        let elapsed = learned.elapsed();
-        let stat = Request::Stat { queue: None };
-        let read = |reply: Reply<'_>| figures(&SHARD_COLUMNS, reply);
-        let figures = self.call_within(deadline, &stat, read).await?;
-        // The queues are as old as the data directory, if there is one.
-        let age_ms = figures.get(0, "uptime_ms").max(figures.get(0, "data_age_ms"));
-        Ok(Duration::from_millis(age_ms) < elapsed)
+        let now = link.shared().server.dataset();
+        Ok(link.shared().since > learned.at && learned.dataset != Some(now))
     }
 }

@@ -1,5 +1,5 @@
 //! The times of a wait for a job, an instance or a cancellation. Its requests sleep in the server.
-//! It polls only a server that is too old for that, or whose connection has no room for it.
+//! It polls only while its connection has no room for another sleeping request.
 
 use std::time::{Duration, Instant};
 
@@ -61,8 +61,7 @@ impl Waiting {
     /// the wait ends.
     pub fn next_pause(&mut self, error: Option<Error>) -> Result<Duration, Error> {
         let code = error.as_ref().and_then(Error::code);
-        // If the request itself is invalid, the look is refused too.
-        if !self.sleep.is_zero() && matches!(code, Some(Code::InvalidOption | Code::TooManyWaits)) {
+        if !self.sleep.is_zero() && code == Some(Code::TooManyWaits) {
             self.polls_until = Instant::now() + SLEEP_MAX;
             return Ok(Duration::ZERO);
         }

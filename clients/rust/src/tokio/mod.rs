@@ -55,11 +55,6 @@ impl Client {
         Ok(client)
     }
 
-    /// A client with the same address and options, and connections of its own.
-    pub(crate) fn another(&self) -> Self {
-        Self::new(self.hub.address_given(), &self.hub.options)
-    }
-
     /// Puts a message whose payload is read from a source while it is sent. See
     /// [`put_from`](crate::Client::put_from) of the blocking client.
     pub async fn put_from(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringway_protocol::frame::{self, HEADER_BYTES, Header, Kind, REPLY, Split};
-use ringway_protocol::greeting::{Greet, Welcome, stream_for};
+use ringway_protocol::greeting::{Greet, VERSION, stream_for};
 use ringway_protocol::limits::{FRAME_BYTES_MAX, TOKEN_BYTES_MAX};
 use ringway_protocol::{Code, Reply, Request};
 
@@ -26,7 +26,8 @@ pub(crate) fn greet(options: &Options, way: Option<&Way>) -> Result<Vec<u8>, Err
         return Err(invalid(Code::TooLarge, "the token is longer than 1,024 bytes"));
     }
     let flags = |way: &Way| if way.is_optional { OPTIONAL } else { 0 };
-    let (stream, mut bytes) = (way.map_or(0, |way| stream_for(way.shard) | flags(way)), Vec::new());
+    let (stream, mut bytes) =
+        (way.map_or(0, |way| stream_for(Some(way.shard)) | flags(way)), Vec::new());
     Request::Greet(Greet::new(token.as_bytes())).encode(
         stream | ringway_protocol::greeting::rust_client(),
         0,
@@ -48,9 +49,13 @@ pub(crate) fn welcome(inbox: &mut Inbox, address: &str) -> Result<Option<Server>
         return Ok(None);
     };
     let reply = match Reply::decode(frame).map_err(|why| Loss::of(why).error(true))? {
-        Reply::Welcome(_) => Welcome::decode_whole(frame.body)
-            .map(|whole| Some(Server::new(address, whole)))
-            .map_err(|why| Loss::of(why).error(true)),
+        Reply::Welcome(welcome) if welcome.version < VERSION => {
+            let sentence = "the server is older than 0.2.0: upgrade it".to_owned();
+            Err(Error::Refused { code: Code::UnsupportedVersion, sentence })
+        }
+        Reply::Welcome(welcome) => {
+            Ok(Some(Server { address: address.to_owned(), welcome: *welcome }))
+        }
         // The same error for a goodbye: no request was in flight that may have been carried out.
         Reply::Refused { code, sentence } => {
             Err(Error::Refused { code, sentence: sentence.to_owned() })

@@ -19,7 +19,7 @@ use ringway_protocol::code::GOING_DOWN;
 use ringway_protocol::frame::{Frame, Kind, REPLY};
 use ringway_protocol::limits::CHUNK_BYTES_MAX;
 use ringway_protocol::reply::CLEAN_GOODBYE;
-use ringway_protocol::request::{Range, WITHDRAWAL_VERSION};
+use ringway_protocol::request::Range;
 use ringway_protocol::{LeaseId, QueueId, Reply, Request, SubscriptionId};
 
 pub(crate) use self::slot::Pushed;
@@ -337,8 +337,8 @@ impl Mux {
         }
     }
 
-    /// Ignores the reply to a request from now on, and ends its wait in a server of this version.
-    pub fn abandon(&mut self, ticket: Ticket, version: u16) {
+    /// Ignores the reply to a request from now on, and ends its wait in the server.
+    pub fn abandon(&mut self, ticket: Ticket) {
         let index = self.index(ticket);
         let slot = &mut self.slots[index];
         slot.waker = None;
@@ -347,9 +347,7 @@ impl Mux {
         }
         if slot.phase == Phase::Waiting {
             slot.phase = Phase::Abandoned;
-            let may_wait =
-                matches!(slot.kind, Kind::Take | Kind::Put | Kind::Control | Kind::Workflow);
-            if may_wait && version >= WITHDRAWAL_VERSION {
+            if matches!(slot.kind, Kind::Take | Kind::Put | Kind::Control | Kind::Workflow) {
                 let before = self.outbox.len();
                 self.outbox.withdraw(ticket.0, NO_CALLER);
                 self.queued += (self.outbox.len() - before) as u64;

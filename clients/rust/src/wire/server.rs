@@ -1,6 +1,6 @@
 //! What the reply to a greeting says about its server, and how that leads to further connections.
 
-use ringway_protocol::greeting::{ClusterId, Membership, ServerId, Welcome};
+use ringway_protocol::greeting::{ClusterId, ServerId, Welcome};
 
 /// A server as one connection has found it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -8,12 +8,6 @@ pub struct Server {
     /// The address at which it has answered.
     pub(crate) address: String,
     pub(crate) welcome: Welcome,
-    /// `None` if the server is too old to name it.
-    pub(crate) cluster: Option<ClusterId>,
-    /// The hosts of that cluster.
-    pub(crate) hosts: Vec<String>,
-    /// `None` if the server is too old to identify itself.
-    pub(crate) id: Option<ServerId>,
 }
 
 /// How to reach a shard directly.
@@ -23,8 +17,7 @@ pub(crate) struct Way {
     pub addresses: Vec<String>,
     /// Whether the first of them is the one that has answered before.
     pub is_known: bool,
-    /// The shard to ask for; `None` if the address is its own port.
-    pub shard: Option<u16>,
+    pub shard: u16,
     /// Whether the client can do without the connection, so that the server may keep its room.
     pub is_optional: bool,
     queues: Queues,
@@ -36,26 +29,17 @@ enum Queues {
     Cluster(ClusterId),
     /// A single server, from its start to its end.
     Start(u64),
-    /// A single server that is too old to say more.
-    Unknown,
 }
 
 impl Server {
-    pub(crate) fn new(
-        address: &str,
-        (welcome, Membership { cluster, hosts }, id): (Welcome, Membership, Option<ServerId>),
-    ) -> Self {
-        Self { address: address.to_owned(), welcome, cluster, hosts, id }
-    }
-
     /// The server's limits, its shards and its partitions.
     pub fn welcome(&self) -> &Welcome {
         &self.welcome
     }
 
-    /// Its data directory, host, start and version; `None` before version 6 of the protocol.
-    pub fn id(&self) -> Option<&ServerId> {
-        self.id.as_ref()
+    /// Its data directory, host, start and version.
+    pub fn id(&self) -> &ServerId {
+        &self.welcome.server
     }
 
     /// Returns true if both connections lead to the same queues.
@@ -64,54 +48,46 @@ impl Server {
     }
 
     /// Identifies its queues. The number stays the same through a restart or a failover that keeps
-    /// them. `None` before version 6 of the protocol.
-    pub(crate) fn dataset(&self) -> Option<u64> {
-        self.id.as_ref().map(|id| if id.data_ms == 0 { id.start } else { id.data_ms })
+    /// them.
+    pub(crate) fn dataset(&self) -> u64 {
+        if self.id().data_ms == 0 { self.id().start } else { self.id().data_ms }
     }
 
     /// Returns true if both connections arrive at one host, and end at one start of one host.
     pub(crate) fn has_same_path(&self, other: &Self) -> bool {
-        let path = |it: &Self| it.id.as_ref().map(|id| (id.via, id.host, id.start));
-        path(self) == path(other)
+        let path = |id: &ServerId| (id.via, id.host, id.start);
+        path(self.id()) == path(other.id())
     }
 
-    /// Returns true if a follower passes the connection on. An old cluster does not say that.
-    pub(crate) fn may_be_passed_on(&self) -> bool {
-        self.id.as_ref().map_or(matches!(self.queues(), Queues::Cluster(_)), |id| id.via != id.host)
+    /// Returns true if a follower passes the connection on.
+    pub(crate) fn is_passed_on(&self) -> bool {
+        self.id().via != self.id().host
     }
 
-    /// Returns the address of each shard and of its host. They change with the leaders.
-    pub(crate) fn places(&self) -> impl Iterator<Item = (&str, &str)> {
-        let shards = self.welcome.shards.iter().enumerate();
-        shards.map(|(shard, own)| (own.as_str(), self.host_of(shard)))
+    /// Returns the address of each shard's host. They change with the leaders.
+    pub(crate) fn places(&self) -> &[String] {
+        &self.id().shard_hosts
     }
 
     pub(crate) fn way_to(&self, shard: usize) -> Way {
         let (here, queues) = (usize::from(self.welcome.shard), self.queues());
-        let (own, host) = (self.address.as_str(), self.host_of(shard));
-        let is_known = self.id.is_some() && !self.may_be_passed_on() && host == self.host_of(here);
-        let addresses = match &self.id {
-            None => [self.welcome.shards[shard].as_str(), ""],
-            Some(_) if is_known => [own, host],
-            Some(_) if shard == here => [host, ""],
-            Some(_) => [host, own],
+        let (own, host) = (self.address.as_str(), self.places()[shard].as_str());
+        let is_known = !self.is_passed_on() && host == self.places()[here];
+        let addresses = match is_known {
+            true => [own, host],
+            false if shard == here => [host, ""],
+            false => [host, own],
         };
         let mut addresses = Vec::from(addresses.map(str::to_owned));
         addresses.retain(|address| !address.is_empty());
         addresses.dedup();
-        let shard = self.id.as_ref().map(|_| shard as u16);
-        Way { addresses, is_known, shard, is_optional: shard.is_some(), queues }
-    }
-
-    fn host_of(&self, shard: usize) -> &str {
-        self.id.as_ref().map_or("", |id| &id.shard_hosts[shard])
+        Way { addresses, is_known, shard: shard as u16, is_optional: true, queues }
     }
 
     fn queues(&self) -> Queues {
-        match (self.cluster.filter(|cluster| cluster.id != 0), &self.id) {
-            (Some(cluster), _) => Queues::Cluster(cluster),
-            (None, Some(id)) => Queues::Start(id.start),
-            (None, None) => Queues::Unknown,
+        match self.welcome.cluster.id {
+            0 => Queues::Start(self.id().start),
+            _ => Queues::Cluster(self.welcome.cluster),
         }
     }
 }
@@ -121,7 +97,7 @@ impl Way {
     pub fn check(&self, found: &Server) -> Result<(), &'static str> {
         if found.queues() != self.queues {
             Err("another server answers at the address of the shard")
-        } else if found.id.is_some() && self.shard.is_some_and(|it| it != found.welcome.shard) {
+        } else if self.shard != found.welcome.shard {
             Err("the shard is on another host")
         } else {
             Ok(())

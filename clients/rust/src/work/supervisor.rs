@@ -111,7 +111,7 @@ pub(super) struct Supervisor {
     queue: Option<QueueId>,
     /// Lets the watcher ask the server.
     watch: Arc<Notify>,
-    /// Whether its first question is over. An old server ends the connection because of it.
+    /// Whether its first question is over, so that the pool knows of cancelled jobs.
     is_watched: bool,
     cancelled: Option<(QueueId, HashSet<u64>)>,
     /// In a drain: when running jobs are cancelled, and when the last handler has returned.
@@ -243,8 +243,7 @@ impl Supervisor {
             }
             News::Refused(error) => self.give_up(error),
             News::Described(limit) => self.consent.queue_limit = Some(limit),
-            News::Watched(_) => (self.is_watched, self.consent.has_control) = (true, true),
-            News::TooOld => (self.is_watched, self.consent.has_control) = (true, false),
+            News::Watched(_) => self.is_watched = true,
             News::Cancelled(cancelled) => {
                 self.cancelled = cancelled;
                 self.cancel_due(Instant::now());

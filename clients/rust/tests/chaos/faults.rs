@@ -10,7 +10,7 @@ use ringway_client::{
 use ringway_protocol::HEADER_BYTES;
 use ringway_shards::plane::{Plane, PlaneConfig};
 
-use crate::proxy::{End, HOST, Proxy, Treatment};
+use crate::proxy::{End, Proxy, Treatment};
 use crate::runtime;
 use crate::waiting::{until, within};
 
@@ -20,7 +20,7 @@ const GREETING_BYTES: usize = 112;
 
 /// One shard without an address of its own, so that all connections use the common address.
 fn plane() -> Plane {
-    let config = PlaneConfig { shards: 1, shard_listen: None, ..PlaneConfig::default() };
+    let config = PlaneConfig { shards: 1, ..PlaneConfig::default() };
     Plane::start(config).expect("this host can")
 }
 
@@ -32,7 +32,7 @@ fn options() -> Options {
 /// A proxy whose first connection ends after so many bytes; the other connections do not end.
 fn cut_once(target: SocketAddr, end: End, after: usize) -> Proxy {
     let mut first = Some((end, after));
-    Proxy::start(&[target], move || Treatment { end: first.take(), ..Treatment::default() })
+    Proxy::start(target, move || Treatment { end: first.take(), ..Treatment::default() })
 }
 
 /// The client connects again, and does not mistake the server for one of another protocol.
@@ -84,7 +84,7 @@ fn a_result_stays_unknown_when_no_server_is_left() {
 #[test]
 fn what_does_not_fit_the_socket_follows_at_once() {
     let plane = plane();
-    let proxy = Proxy::start(&[plane.address()], Treatment::default);
+    let proxy = Proxy::start(plane.address(), Treatment::default);
     let client = Client::new(&proxy.address(), &options());
     let queue = client.declare("large", None).unwrap();
     let (message, began) = (vec![7; 60_000], Instant::now());
@@ -113,7 +113,7 @@ fn silence_is_found_out_whatever_callers_do() {
     let heartbeat = Duration::from_millis(150);
     let options = Options { heartbeat, ..options() };
     let window = QueueOptions { dedup_ms: 60_000, ..QueueOptions::default() };
-    let proxy = Proxy::start(&[plane.address()], Treatment::default);
+    let proxy = Proxy::start(plane.address(), Treatment::default);
     let found = |began: Instant| {
         let took = began.elapsed();
         assert!((heartbeat..40 * heartbeat).contains(&took), "after {took:?}");
@@ -162,7 +162,7 @@ fn silence_is_found_out_whatever_callers_do() {
 #[test]
 fn what_never_went_out_goes_out_on_the_next_connection() {
     let plane = plane();
-    let proxy = Proxy::start(&[plane.address()], Treatment::default);
+    let proxy = Proxy::start(plane.address(), Treatment::default);
     let client = Client::connect(&proxy.address(), &options()).unwrap();
     for attempt in 0..10 {
         let queue = client.declare(&format!("forgetful/{attempt}"), None).unwrap();
@@ -237,7 +237,7 @@ fn a_client_that_comes_back_gets_again_what_its_old_connection_holds() {
     let direct = Client::connect(&plane.address().to_string(), &options()).unwrap();
     let queue = direct.declare("held", None).unwrap();
     direct.put(queue, &["taken", "pushed"]).unwrap();
-    let proxy = Proxy::start(&[plane.address()], Treatment::default);
+    let proxy = Proxy::start(plane.address(), Treatment::default);
     let client = Client::connect(&proxy.address(), &options()).unwrap();
     let taken = client.take(queue, &TakeOptions::default()).unwrap();
     let mut subscription = client.subscribe(queue, &SubscribeOptions::default()).unwrap();
@@ -281,7 +281,7 @@ fn a_late_reply_is_an_error_and_the_client_recovers() {
     let plane = plane();
     let (due, heartbeat) = (Duration::from_millis(200), Duration::from_millis(300));
     let options = Options { reply_timeout: due, heartbeat, ..options() };
-    let proxy = Proxy::start(&[plane.address()], Treatment::default);
+    let proxy = Proxy::start(plane.address(), Treatment::default);
     let client = Client::connect(&proxy.address(), &options).unwrap();
     let queue = client.declare("q", None).unwrap();
     proxy.strike(End::Silence);
@@ -297,30 +297,12 @@ fn a_late_reply_is_an_error_and_the_client_recovers() {
     within("it finds another connection", left, || client.ping().is_ok());
 }
 
-/// A shard's own address cannot be reached, as behind a firewall. Its queues are served over the
-/// address that the program gave.
-#[test]
-fn a_shard_that_cannot_be_reached_is_served_over_the_common_address() {
-    let advertise = Some(HOST.to_owned());
-    let config = PlaneConfig { shards: 2, advertise, ..PlaneConfig::default() };
-    let plane = Plane::start(config).expect("this host can");
-    let nowhere = || Treatment { end: Some((End::Standstill, 0)), ..Treatment::default() };
-    let proxy = Proxy::start(plane.shard_addresses(), nowhere);
-    let client = Client::connect(&plane.address().to_string(), &options()).unwrap();
-    let began = Instant::now();
-    for number in 0..8 {
-        client.declare(&format!("queue-{number}"), None).unwrap();
-    }
-    assert_eq!(proxy.accepted(), 0, "the main port leads to each shard");
-    assert!(began.elapsed() < Duration::from_secs(3), "after {:?}", began.elapsed());
-}
-
 /// A connection ended while it was unused, as after a restart of the server. The next request uses
 /// another connection, and its result is certain.
 #[test]
 fn a_connection_that_ended_while_unused_is_replaced() {
     let plane = plane();
-    let proxy = Proxy::start(&[plane.address()], Treatment::default);
+    let proxy = Proxy::start(plane.address(), Treatment::default);
     let threads = Client::connect(&proxy.address(), &options()).unwrap();
     let queue = threads.declare("forgetful", None).unwrap();
     let pause = Duration::from_millis(50);

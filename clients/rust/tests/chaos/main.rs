@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use ringway_chaos::caller::{Place, Scene};
 use ringway_chaos::crew::{Plant, declare, harm, runtime, sweep, work};
 use ringway_chaos::history::{History, judge};
-use ringway_chaos::proxy::{self, End, HALF_OPEN, HOST, Proxy, Treatment};
+use ringway_chaos::proxy::{self, End, HALF_OPEN, Proxy, Treatment};
 use ringway_checker::chance::Chance;
 use ringway_checker::{Verdict, Violation};
 use ringway_client::{Client, Options};
@@ -44,8 +44,7 @@ fn treatment(chance: &mut Chance) -> Treatment {
 
 fn run(seed: u64, plant: Option<Plant>) -> (Vec<Violation>, [u64; 5]) {
     let mut chance = Chance::new(seed);
-    let config =
-        PlaneConfig { shards: 2, advertise: Some(HOST.to_owned()), ..PlaneConfig::default() };
+    let config = PlaneConfig { shards: 2, ..PlaneConfig::default() };
     let plane = Plane::start(config).expect("this host can");
     let direct = Options { shard_aware: false, ..Options::default() };
     let direct = Client::connect(&plane.address().to_string(), &direct).expect("it listens");
@@ -55,9 +54,8 @@ fn run(seed: u64, plant: Option<Plant>) -> (Vec<Violation>, [u64; 5]) {
         let queue = declare(&direct, &name, (remembers, LEASE_MS), &history).expect("it is new");
         Place::new(name, remembers, queue)
     });
-    let targets = [&[plane.address()], plane.shard_addresses()].concat();
     let mut faults = chance.fork();
-    let proxy = Proxy::start(&targets, move || treatment(&mut faults));
+    let proxy = Proxy::start(plane.address(), move || treatment(&mut faults));
     let until = Instant::now() + LOAD;
     let is_over = || Instant::now() >= until;
     let scene =

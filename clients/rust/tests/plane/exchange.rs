@@ -1,9 +1,8 @@
-//! The client against a stand-in for the server over real sockets: requests, refusals, goodbyes,
+//! The client over real sockets: requests and refusals, and with scripted peers also goodbyes,
 //! silence, and replies that are split at every byte.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ringway_client::{
@@ -12,19 +11,25 @@ use ringway_client::{
 };
 use ringway_protocol::Rejection;
 use ringway_protocol::frame::{self, HEADER_BYTES, Header, Kind};
+use ringway_protocol::greeting::{VERSION, Welcome};
+use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::reply;
+use ringway_shards::plane::{Plane, PlaneConfig};
 
-use crate::support::{Behaviour, Responder, welcome};
-use crate::waiting::until;
+fn served(config: PlaneConfig) -> (Plane, String) {
+    let plane = Plane::start(config).expect("this host can");
+    let address = plane.address().to_string();
+    (plane, address)
+}
 
-fn client(responder: &Responder) -> Client {
-    Client::connect(&responder.address, &Options::default()).expect("the stand-in listens")
+fn client(shards: usize) -> (Plane, Client) {
+    let (plane, address) = served(PlaneConfig { shards, ..PlaneConfig::default() });
+    (plane, Client::connect(&address, &Options::default()).expect("it listens"))
 }
 
 #[test]
 fn a_message_goes_in_and_comes_out_once() {
-    let responder = Responder::start(Behaviour::default());
-    let client = client(&responder);
+    let (_plane, client) = client(1);
     let queue = client.declare("orders", None).unwrap();
     assert_eq!(client.declare_new("orders", None).unwrap(), (queue, false));
     assert_eq!(client.open("orders").unwrap(), queue);
@@ -51,8 +56,7 @@ fn a_message_goes_in_and_comes_out_once() {
 
 #[test]
 fn a_listing_is_read_to_its_last_page() {
-    let responder = Responder::start(Behaviour::default());
-    let client = client(&responder);
+    let (_plane, client) = client(3);
     for number in 0..7 {
         client.declare(&format!("q{number}"), None).unwrap();
     }
@@ -62,8 +66,7 @@ fn a_listing_is_read_to_its_last_page() {
 
 #[test]
 fn a_refusal_is_an_answer_and_the_connection_lives() {
-    let responder = Responder::start(Behaviour::default());
-    let client = client(&responder);
+    let (_plane, client) = client(1);
     let error = client.open("nowhere").unwrap_err();
     assert!(matches!(error, Error::Refused { code: Code::NoSuchQueue, .. }));
     assert!(!error.ends_connection() && !error.fate_unknown());
@@ -74,15 +77,14 @@ fn a_refusal_is_an_answer_and_the_connection_lives() {
     let queue = client.declare("small", Some(small)).unwrap();
     let full = client.put(queue, &["a", "b"]).unwrap_err();
     assert!(matches!(full, Error::Refused { code: Code::QueueFull, .. }));
-    let conflict = client.declare("small", None).unwrap_err();
+    let conflict = client.declare("small", Some(QueueOptions::default())).unwrap_err();
     assert!(matches!(conflict, Error::Refused { code: Code::Conflict, .. }));
     client.ping().unwrap();
 }
 
 #[test]
 fn what_breaks_a_limit_is_not_sent() {
-    let responder = Responder::start(Behaviour::default());
-    let client = client(&responder);
+    let (_plane, client) = client(1);
     let queue = client.declare("q", None).unwrap();
     let errors = [
         client.declare("no spaces", None).unwrap_err(),
@@ -99,11 +101,12 @@ fn what_breaks_a_limit_is_not_sent() {
 
 #[test]
 fn a_wrong_token_says_so_and_ends_the_connection() {
-    let responder = Responder::start(Behaviour { token: b"secret".to_vec(), ..Default::default() });
-    let error = Client::connect(&responder.address, &Options::default()).unwrap_err();
+    let (_plane, address) =
+        served(PlaneConfig { shards: 1, token: b"secret".to_vec(), ..PlaneConfig::default() });
+    let error = Client::connect(&address, &Options::default()).unwrap_err();
     assert!(matches!(error, Error::Refused { code: Code::Unauthorized, .. }), "{error}");
     let options = Options { token: "secret".into(), ..Default::default() };
-    Client::connect(&responder.address, &options).unwrap().ping().unwrap();
+    Client::connect(&address, &options).unwrap().ping().unwrap();
 }
 
 #[test]
@@ -128,15 +131,41 @@ fn peer(script: impl FnOnce(&mut TcpStream, Header) + Send + 'static) -> String 
 }
 
 fn first_request(listener: &TcpListener) -> (TcpStream, Header) {
+    let mut stream = greeted(listener, VERSION);
+    let header = next_request(&mut stream);
+    (stream, header)
+}
+
+fn greeted(listener: &TcpListener, version: u16) -> TcpStream {
     let (mut stream, _) = listener.accept().unwrap();
     stream.set_nodelay(true).unwrap();
     let header = next_request(&mut stream);
     let mut out = Vec::new();
     let reply = Header::reply(Kind::Greet, Code::Ok, 0, header.request);
-    frame::write(&mut out, reply, |out| welcome(0, &[String::new()]).encode(out));
+    let welcome = Welcome {
+        version,
+        frame_bytes_max: FRAME_BYTES_MAX as u32,
+        payload_bytes_max: 64 << 10,
+        take_messages_max: 4096,
+        requests_in_flight_max: 1024,
+        wait_bytes_max: 4 << 20,
+        heartbeat_ms: 15_000,
+        shards: 1,
+        partitions: vec![0],
+        ..Welcome::default()
+    };
+    frame::write(&mut out, reply, |out| welcome.encode(out));
     stream.write_all(&out).unwrap();
-    let header = next_request(&mut stream);
-    (stream, header)
+    stream
+}
+
+#[test]
+fn a_server_that_is_too_old_is_named() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let _server = std::thread::spawn(move || greeted(&listener, VERSION - 1));
+    let error = Client::connect(&address, &Options::default()).unwrap_err();
+    assert!(error.to_string().contains("older than 0.2.0: upgrade it"), "{error}");
 }
 
 fn next_request(stream: &mut TcpStream) -> Header {
@@ -314,9 +343,9 @@ fn a_server_of_another_protocol_is_detected() {
 
 #[test]
 fn a_pipeline_answers_everything_it_was_asked() {
-    let responder = Responder::start(Behaviour::default());
+    let (_plane, address) = served(PlaneConfig { shards: 1, ..PlaneConfig::default() });
     for blocking in [false, true] {
-        let mut pipeline = Pipeline::connect(&responder.address, &Options::default()).unwrap();
+        let mut pipeline = Pipeline::connect(&address, &Options::default()).unwrap();
         let body = vec![9; 20_000];
         // 20 MB in flight: more than the sockets hold, so partial writes must be continued.
         for number in 0..1000 {
@@ -336,30 +365,4 @@ fn a_pipeline_answers_everything_it_was_asked() {
                 .unwrap();
         }
     }
-}
-
-#[test]
-fn each_shard_is_reached_at_its_own_address_and_again_after_it_closed() {
-    let own = Behaviour { shards: 3, shard_addresses: true, ..Default::default() };
-    let one_address = Behaviour { shards: 3, ..Default::default() };
-    // The common address leads to shard 0.
-    for (behaviour, connections) in [(own.clone(), 3), (one_address, 1)] {
-        let responder = Responder::start(behaviour);
-        let client = client(&responder);
-        // No request waits for the address of a shard.
-        until("each shard has its connection", || {
-            for number in 0..20 {
-                let queue = client.declare(&format!("queue-{number}"), None).unwrap();
-                client.put(queue, &["x"]).unwrap();
-            }
-            responder.accepted.load(Ordering::Relaxed) >= connections
-        });
-        assert_eq!(client.list("").unwrap().len(), 20);
-        assert_eq!(responder.accepted.load(Ordering::Relaxed), connections);
-    }
-    let responder = Responder::start(Behaviour { close_after: Some(2), ..own });
-    let client = client(&responder);
-    (0..6).for_each(|_| client.ping().expect("a ping is repeated on the next connection"));
-    let accepted = responder.accepted.load(Ordering::Relaxed);
-    assert_eq!(accepted, 6, "a greeting and one ping fit, then a new connection is made");
 }

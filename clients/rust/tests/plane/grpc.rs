@@ -158,7 +158,7 @@ fn refusals_have_our_codes_and_the_observer_hears_of_each_call() {
 #[test]
 fn when_a_connection_ends_what_is_harmless_is_asked_again_and_a_put_is_not() {
     with_client(&options(), |direct, address| async move {
-        let proxy = Proxy::start(&[address.parse().unwrap()], Treatment::default);
+        let proxy = Proxy::start(address.parse().unwrap(), Treatment::default);
         let client = Native::over_grpc(&proxy.address(), &options()).await.unwrap();
         let (full_policy, one) = (FullPolicy::Hold, [NewMessage::new("one")]);
         let full = QueueOptions { messages_max: 1, full_policy, ..QueueOptions::default() };

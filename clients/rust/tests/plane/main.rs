@@ -15,7 +15,6 @@ mod requests;
 mod restarts;
 mod sharing;
 mod subscriptions;
-mod support;
 mod timeouts;
 #[path = "../../../../tests/common/waiting.rs"]
 mod waiting;

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringway_chaos::proxy::{End, HOST, Proxy, Treatment};
+use ringway_chaos::proxy::{End, Proxy, Treatment};
 use ringway_client::{
     Client, Error, Options, QueueId, SubscribeOptions, TakeOptions, tokio as tasks,
 };
@@ -51,14 +51,12 @@ fn listener(address: SocketAddr, backlog: i32) -> Socket {
 
 /// Connects to a server, and has `begin` use it before the fault.
 fn scene<T>(fault: Fault, begin: impl FnOnce(&str, QueueId) -> T) -> (Scene, T) {
-    let config =
-        PlaneConfig { shards: 1, advertise: Some(HOST.to_owned()), ..PlaneConfig::default() };
+    let config = PlaneConfig { shards: 1, ..PlaneConfig::default() };
     let plane = Plane::start(config).expect("this host can");
     let address = plane.address();
     let direct = Client::connect(&address.to_string(), &Options::default()).unwrap();
     let queue = direct.declare("jobs", None).unwrap();
-    let targets = [&[address], plane.shard_addresses()].concat();
-    let proxy = Proxy::start(&targets, Treatment::default);
+    let proxy = Proxy::start(plane.address(), Treatment::default);
     let begun_at =
         if matches!(fault, Fault::Standstill) { proxy.address() } else { address.to_string() };
     let begun = begin(&begun_at, queue);

@@ -230,7 +230,7 @@ fn a_cancelled_job_is_told_and_the_end_of_a_drain_drops_a_handler() {
 fn after_a_lost_connection_a_job_overlaps_neither_itself_nor_its_key() {
     let (plane, client) = served();
     let (jobs, gate) = (tracked(&client), Gate::new());
-    let proxy = Proxy::start(&[plane.address()], Treatment::default);
+    let proxy = Proxy::start(plane.address(), Treatment::default);
     ["first", "second"].iter().for_each(|it| _ = jobs.put_job(&NewMessage::new(*it).key("k")));
     let pool = gate.pool(&proxy.address(), 2);
     until("the first one runs", || gate.begun() == ["first"]);

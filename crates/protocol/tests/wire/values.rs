@@ -215,15 +215,15 @@ pub fn requests() -> impl Strategy<Value = Request<'static>> {
 }
 
 fn welcomes() -> impl Strategy<Value = Welcome> {
-    let shards = vec("[a-z0-9.:]{0,40}", 1..=limits::SHARDS_MAX);
+    let shards = 1..=limits::SHARDS_MAX;
     let known = (1..=3_u16, any::<u16>(), 1..=256_usize);
     (known, any::<[u32; 6]>(), shards).prop_map(|((version, shard, count), l, shards)| {
         // Version 1 takes the partitions to be the shards.
-        let count = if version == 1 { shards.len() } else { count };
+        let count = if version == 1 { shards } else { count };
         Welcome {
             version,
-            partitions: (0..count).map(|partition| (partition % shards.len()) as u8).collect(),
-            shard: shard % shards.len() as u16,
+            partitions: (0..count).map(|partition| (partition % shards) as u8).collect(),
+            shard: shard % shards as u16,
             frame_bytes_max: l[0],
             payload_bytes_max: l[1],
             take_messages_max: l[2],
@@ -231,6 +231,7 @@ fn welcomes() -> impl Strategy<Value = Welcome> {
             wait_bytes_max: l[4],
             heartbeat_ms: l[5],
             shards,
+            ..Welcome::default()
         }
     })
 }
@@ -317,7 +318,7 @@ fn codes() -> impl Strategy<Value = Code> {
 /// Replies that can be built without their frame, with the kind of the request.
 fn plain_replies() -> impl Strategy<Value = (Kind, Reply<'static>)> {
     let first = prop_oneof![
-        welcomes().prop_map(|welcome| (Kind::Greet, Reply::Welcome(welcome))),
+        welcomes().prop_map(|welcome| (Kind::Greet, Reply::Welcome(welcome.into()))),
         (queues(), any::<bool>())
             .prop_map(|(queue, created)| (Kind::Declare, Reply::Declared { queue, created })),
         queues().prop_map(|queue| (Kind::Open, Reply::Opened { queue })),

@@ -245,11 +245,8 @@ impl Store {
             *ended += usize::from(task.plan.is_none());
             task.plan.is_some() || *ended <= MOVES_KEPT_MAX
         });
-        // While members cannot read this change, a move ends with its leader.
-        if !self.segments.changes.has_old_readers() {
-            let tasks = &self.catalog.at_mut(slot).featured().moves.to_json();
-            self.segments.changes.record(|| Change::Moves { queue: slot, tasks });
-        }
+        let tasks = &self.catalog.at_mut(slot).featured().moves.to_json();
+        self.segments.changes.record(|| Change::Moves { queue: slot, tasks });
     }
 }
 

@@ -158,7 +158,7 @@ impl Store {
             Change::Scheduled { queue: slot, name, rule: &to_json(rule) },
             &mut self.segments.changes,
         );
-        if schedules.all[name].owner.as_deref() != owner && self.segments.changes.allow_owners() {
+        if schedules.all[name].owner.as_deref() != owner {
             let change =
                 Change::ScheduleOwned { queue: slot, name, owner: owner.unwrap_or_default() };
             schedules.change(change, &mut self.segments.changes);

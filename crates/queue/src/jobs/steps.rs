@@ -181,7 +181,6 @@ impl Store {
         let caller = Caller::in_queue(&self.segments.traits_of(&one), queue.name.as_str());
         if caller.is_some_and(|it| it.is_workflow() && !it.is_restricted)
             && queue.answers(holder.group)
-            && self.segments.changes.allow_owners()
             && self.segments.traits_of(&one).ordered_by().is_none()
             && let Some((one, _)) = self.take_out(holder, sequence)
         {

@@ -24,7 +24,7 @@ use ringway_protocol::{
 };
 
 use self::job::Job;
-use super::journal::{Journal, OWNERS_FORMAT};
+use super::journal::Journal;
 use super::piece::Piece;
 use crate::clock::Now;
 use crate::containers::heap::heap;
@@ -430,17 +430,6 @@ impl Changes {
     /// Returns true if not even errors and short results have room.
     pub fn lacks_last_room(&mut self, queue: u32) -> bool {
         !self.journal.has_last_room() && self.is_stored(queue)
-    }
-
-    /// Returns true if some host of the cluster does not know the changes of job control.
-    pub fn has_old_readers(&self) -> bool {
-        self.journal.has_old_readers()
-    }
-
-    /// Returns true if all hosts know the changes from `Pooled` on.
-    #[inline]
-    pub fn allow_owners(&self) -> bool {
-        self.journal.allows(OWNERS_FORMAT)
     }
 
     #[inline]

@@ -7,13 +7,7 @@
 
 use std::cell::Cell;
 
-/// The first storage format with job control.
-pub const JOBS_FORMAT: u16 = 7;
-/// The first one with the attempts of pools, the labels of outcomes, and owners.
-pub const OWNERS_FORMAT: u16 = 9;
-/// The first one with the changes from 60 on, which keep a server healthy as it ages.
-pub const AGEING_FORMAT: u16 = 13;
-/// The first one with the contents of remembered messages, and with the change `Consumed`.
+/// The first storage format with the contents of remembered messages, and with the change `Consumed`.
 pub const CONTENTS_FORMAT: u16 = 14;
 
 /// A result or error of up to so many bytes is short.
@@ -142,15 +136,8 @@ impl Journal {
         }
     }
 
-    /// Returns true while a member of the cluster may run a program that cannot read the changes
-    /// and record attributes of job control. They must not be recorded then. Once this is false,
-    /// it stays false, and on a single host it is never true.
-    #[inline]
-    pub fn has_old_readers(&self) -> bool {
-        !self.allows(JOBS_FORMAT)
-    }
-
-    /// Returns true if all members read the changes of this storage format.
+    /// Returns true if all members read the changes of this storage format. Once this is true, it
+    /// stays true, and on a single host it always is.
     #[inline]
     pub fn allows(&self, format: u16) -> bool {
         self.format.get().is_none_or(|of_all| of_all >= format.into())

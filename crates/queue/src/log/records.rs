@@ -11,7 +11,6 @@ use ringway_protocol::QueueId;
 
 use super::cache::{Key, Load, StoredRun};
 use super::changes::Change;
-use super::journal::AGEING_FORMAT;
 use super::segments::Segments;
 
 /// The kinds of records: instances of a workflow, and notes about jobs.
@@ -77,10 +76,7 @@ impl Recent {
 impl Segments {
     /// Returns true if the history of the queue in a slot goes to the disk.
     pub(crate) fn stores_history(&mut self, queue: u32) -> bool {
-        self.cache.is_some()
-            && self.changes.journal.allows(AGEING_FORMAT)
-            && !self.changes.journal.is_full()
-            && self.changes.is_stored(queue)
+        self.cache.is_some() && !self.changes.journal.is_full() && self.changes.is_stored(queue)
     }
 
     /// Appends a record to the log. Returns true if this turn has room for a further one.

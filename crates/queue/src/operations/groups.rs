@@ -7,13 +7,12 @@ use ringway_protocol::{Code, GroupId, QueueId, QueueName, Rejection};
 use crate::clock::Now;
 use crate::log::Log;
 use crate::log::changes::{Change, List};
-use crate::log::journal::AGEING_FORMAT;
 use crate::log::logs::{SCHEDULED, priority_of};
 use crate::log::segment::NO_KEY;
 use crate::log::segment::kept::Revival;
 use crate::log::segments::Segments;
 use crate::state::ending::Ending;
-use crate::state::groups::{GroupNumber, GroupSlot, SHORT_INCARNATION_MAX};
+use crate::state::groups::{GroupNumber, GroupSlot};
 use crate::state::keys::Keys;
 use crate::state::purges::Going;
 use crate::state::queue::{Queue, lifetime_ms};
@@ -50,12 +49,6 @@ impl Store {
         }
         if queue.groups.len() == GROUPS_PER_QUEUE_MAX as usize {
             let sentence = "the queue has as many groups as it may have";
-            return Err(Rejection::new(Code::ResourceExhausted, sentence));
-        }
-        if queue.groups.last_incarnation == SHORT_INCARNATION_MAX
-            && !self.segments.changes.journal.allows(AGEING_FORMAT)
-        {
-            let sentence = "the queue has had 65,535 groups: upgrade all hosts to create more";
             return Err(Rejection::new(Code::ResourceExhausted, sentence));
         }
         let (key_bytes, index) = (queue.key_bytes(), queue.groups.add(name));
@@ -269,9 +262,6 @@ impl Store {
     /// Skips the numbers that groups may have got after a backup, since their consumers may still
     /// be connected. Call it with the time of the restore, for all parts of a queue or for none.
     pub fn skip_groups_after_backup(&mut self, restored_ms: u64) {
-        if !self.segments.changes.journal.allows(AGEING_FORMAT) {
-            return;
-        }
         let behind = self.catalog.iter().filter(|it| it.groups.last_incarnation < restored_ms);
         for id in Vec::from_iter(behind.map(|queue| queue.id)) {
             let Ok(queue) = self.catalog.get_mut(id) else { continue };

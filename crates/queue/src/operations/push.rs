@@ -82,7 +82,7 @@ impl Store {
         let wait = self.waits.create(Asks::Subscription(index), place, origin);
         self.subscriptions[index].wait = wait;
         let kind = PoolKind::of(subscribe.lease_ms);
-        self.subscriptions[index].is_pool = kind.is_some() && self.segments.changes.allow_owners();
+        self.subscriptions[index].is_pool = kind.is_some();
         self.subscriptions[index].shares_process = kind == Some(PoolKind::SharedProcess);
         self.arrange(wait);
         self.end_overdue(subscribe.queue, now);

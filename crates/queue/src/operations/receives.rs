@@ -40,9 +40,7 @@ impl Store {
     pub(crate) fn give_to_receiver(&mut self, held: u32, attempt: u64) {
         self.leases.give_to_receiver(held, attempt);
         let (queue, lease) = (self.leases[held].queue, self.leases[held].id);
-        if self.segments.changes.allow_owners() {
-            self.segments.changes.record(|| Change::Received { queue, lease, attempt });
-        }
+        self.segments.changes.record(|| Change::Received { queue, lease, attempt });
     }
 
     /// Finds the lease of an earlier attempt, if none of its messages has left it, and lets it last

@@ -33,7 +33,7 @@ const NO_SUCH_GROUP: Rejection =
     Rejection::new(Code::NoSuchGroup, "the queue has no group of that number or name");
 
 /// The highest incarnation that formats before 13 can store.
-pub(crate) const SHORT_INCARNATION_MAX: u64 = u16::MAX as u64;
+const SHORT_INCARNATION_MAX: u64 = u16::MAX as u64;
 
 /// Names a group of a queue for ever: 48 bits of incarnation, which counts the groups that the
 /// queue has created, and 16 bits of index.

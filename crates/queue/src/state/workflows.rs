@@ -13,7 +13,6 @@ use crate::containers::pages::{ENTRIES, Table};
 use crate::containers::wheel::TimerId;
 use crate::log::changes::Change;
 use crate::log::events::{Event, News};
-use crate::log::journal::AGEING_FORMAT;
 use crate::log::piece::Piece;
 use crate::log::records::INSTANCES;
 use crate::log::segments::Segments;
@@ -114,8 +113,6 @@ impl Entry {
         let slot = queue.slot() as u32;
         self.workflow.packs = segments.stores_history(slot);
         self.workflow.sheds = segments.cache.is_some() && segments.changes.is_stored(slot);
-        self.workflow.stores_origins = segments.changes.allow_owners();
-        self.workflow.sends_blobs = segments.changes.journal.allows(AGEING_FORMAT);
         let outcome =
             act(&mut self.workflow, &mut |part| segments.changes.record(|| change(queue, part)));
         for state in self.workflow.take_news() {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use ringway_protocol::request::{GroupFlags, Start};
 use ringway_protocol::{Attribute, Code, GroupId, Level, QueueId, QueueOptions, Records, record};
 use ringway_queue::GroupsOfPart;
-use ringway_queue::journal::{AGEING_FORMAT, Journal};
+use ringway_queue::journal::Journal;
 
 use crate::leases::stage::Stage;
 use crate::support::put;
@@ -113,16 +113,6 @@ fn a_new_part_continues_the_numbers_of_an_old_queue() {
     new.restart(false);
     assert_eq!(new.create("next"), old.create("next"));
     assert_eq!(new.groups().groups, old.groups().groups);
-}
-
-#[test]
-fn long_numbers_of_groups_wait_for_the_upgrade_of_all_hosts() {
-    let mut host = Host::after_groups(65_534);
-    host.journal.set_format((AGEING_FORMAT - 1).into());
-    host.create("last").unwrap();
-    assert_eq!(host.create("next"), Err(Code::ResourceExhausted));
-    host.journal.set_format(AGEING_FORMAT.into());
-    host.create("next").unwrap();
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::advance::{Now, Turn};
 use crate::definition::Work;
 use crate::instance::{Instance, Part};
 use crate::long::LongPayload;
-use crate::messages::{Lists, Outgoing, TOO_LONG, message, payload, wait};
+use crate::messages::{Lists, Outgoing, message, payload, wait};
 use crate::task::{Progress, Stored, Task, Withdrawal};
 
 /// Messages that [`Workflow::take_due`] returns at most.
@@ -55,7 +55,6 @@ pub struct Ticket {
 struct Terms {
     /// Whether steps have to wait for their turn.
     holds_back: bool,
-    sends_blobs: bool,
     instance_bytes_max: u64,
 }
 
@@ -75,7 +74,6 @@ impl Workflow {
             };
             let terms = Terms {
                 holds_back: self.rationing.is_on && progress == Progress::Due,
-                sends_blobs: self.sends_blobs,
                 instance_bytes_max: self.rationing.room.instance_bytes_max,
             };
             self.change(&id, now, record, |turn| {
@@ -251,9 +249,6 @@ impl Turn<'_> {
             self.check_size(place.0, terms.instance_bytes_max)?;
         }
         let Outgoing { queue, record, long, is_answer } = message(of, (id, flow), place, lists)?;
-        if long.is_some() && !terms.sends_blobs {
-            return Err(format!("{TOO_LONG}: upgrade all hosts, and retry it"));
-        }
         self.instance.task(place).progress = Progress::Leaving;
         self.instance.leaving += 1;
         let (queue, id) = (queue.into(), id.clone());

@@ -53,8 +53,7 @@ impl Workflow {
         let definition = last.definition.as_ref().expect("a workflow in use has definitions");
         let (of, input_or_none) = ((*version, &**definition), input.unwrap_or_default());
         let mut instance = Instance::new(of, now.wall_ms, caller, input_or_none);
-        instance.origin =
-            (self.stores_origins && origin != Origin::default()).then(|| origin.into());
+        instance.origin = (origin != Origin::default()).then(|| origin.into());
         last.instances += 1;
         let shared: Rc<str> = id.into();
         self.mark(&shared, Marks::default(), Marks::of(id, &instance));

@@ -226,7 +226,7 @@ fn check_members(node: &Node, request: &SplitClusterRequest) -> Result<(), Refus
     let placements = first_split(node, request).placements;
     let obstacle = |member @ Member { id, address, .. }: &Member| match *id {
         id if !node.is_reachable(id) => Some(format!("{address} is down")),
-        id if node.format_of(id) < node.config().format.max(TOPICS_VERSION.into()) => {
+        id if node.format_of(id) < node.config().format => {
             Some(format!("{address} needs an upgrade"))
         }
         id if !node.has_good_disk(id) => Some(format!("the disk of {address} is not well")),

@@ -10,7 +10,6 @@ use crate::limits::MAJORITY_TICKS;
 use crate::node::Node;
 use crate::wire::LayoutId;
 use ringway_shards::path::operations::among::Change;
-use ringway_shards::storage::format::TOPICS_VERSION;
 use ringway_shards::storage::replicated::sections;
 
 /// What the leader knows of the bindings of the current layout.
@@ -64,10 +63,7 @@ impl Bound {
     }
 
     fn propose_topics(&self, node: &mut Node) {
-        // A leader with an earlier format would let them become outdated.
-        let is_upgraded = node.roster().format >= TOPICS_VERSION.into();
-        let bindings = self.bindings.as_ref().filter(|_| is_upgraded);
-        let Some((bindings, layout)) = bindings.zip(node.layout()) else { return };
+        let Some((bindings, layout)) = self.bindings.as_ref().zip(node.layout()) else { return };
         let all = (1..).zip(&layout.leads).map(|(group, lead)| match lead.host {
             0 => stored_topics(node, group),
             _ => bindings.topics(group),

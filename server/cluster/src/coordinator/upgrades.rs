@@ -7,7 +7,6 @@
 use crate::limits::SILENT_TICKS;
 use crate::node::Node;
 use crate::roster::{Member, Roster};
-use ringway_shards::storage::format::{OWNERS_VERSION, TOPICS_VERSION};
 
 /// Raises the format of the cluster towards that of its leader, if all members have it.
 pub fn raise_format(node: &mut Node) {
@@ -15,10 +14,7 @@ pub fn raise_format(node: &mut Node) {
     if node.is_split() && node.roster().placements().is_empty() {
         return;
     }
-    // Members that lack only the newest format do not hold back the one before it.
-    let before = u32::from(if node.is_split() { TOPICS_VERSION } else { OWNERS_VERSION });
-    let newest = node.usual_format();
-    let format = if node.roster().format < before { newest.min(before) } else { newest };
+    let format = node.usual_format();
     if node.roster().format >= format || !node.may_change_roster() {
         return;
     }

@@ -25,6 +25,7 @@ use ringway_shards::storage::archive::Archive;
 use ringway_shards::users::User;
 use std::collections::BTreeMap;
 use std::io;
+use std::iter::repeat_n;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -205,14 +206,12 @@ impl Planes {
             standby.plane().replace_users(users).map_err(|why| StartError::Config(why.sentence))?;
         }
         let bells: Vec<Arc<Bell>> = layout.hosts.iter().map(|_| Arc::default()).collect();
-        let ways = layout.hosts.iter().flat_map(|host| {
-            host.shards.iter().map(|own| if host.clients.is_empty() { own } else { &host.clients })
-        });
+        let ways = layout.hosts.iter().flat_map(|host| repeat_n(&host.clients, host.shards.len()));
         self.shard_hosts.send_replace(ways.cloned().collect());
-        let addresses = layout.hosts.iter().map(|host| host.shards.clone()).collect();
+        let shards = layout.hosts.iter().map(|host| host.shards.len()).collect();
         let wakers = bells.iter().map(|bell| bell.clone().into()).collect();
         let partitions = layout.partitions(standby.partitions());
-        let hosts = Hosts { addresses, here, wakers };
+        let hosts = Hosts { shards, here, wakers };
         let (plane, remotes) = standby.lead_as(restored, proposers, (&hosts, partitions));
         current.leading = Some(plane);
         handoffs.open((layout, here), remotes, &bells);

@@ -38,9 +38,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tunnels::{Stage, Tunnelled};
 
-/// The number of the port of the first shard.
-const FIRST_SHARD: u16 = 2;
-
 /// Tells the proxy whether it accepts connections, or the shards do.
 #[derive(Debug)]
 pub struct Accepting {
@@ -48,8 +45,8 @@ pub struct Accepting {
     pub done: oneshot::Sender<()>,
 }
 
-/// The addresses of a plane by the number of the port: 0 is the plane's own, 1 that of the gateway,
-/// and those of the shards follow. Port 0 also stands for ports that the plane does not have.
+/// The addresses of a plane by the number of the port: 0 is the plane's own, and 1 that of the
+/// gateway. Port 0 also stands for ports that the plane does not have.
 type Targets = HashMap<u16, SocketAddr>;
 
 pub struct Proxy {
@@ -90,8 +87,7 @@ impl Proxy {
         waiting: Vec<Vec<std::net::TcpStream>>,
     ) -> io::Result<Tunnels> {
         let runtime = runtime()?;
-        let listeners: Vec<_> =
-            (0..).zip(ports.shared).chain((FIRST_SHARD..).zip(ports.own)).collect();
+        let listeners: Vec<_> = (0..).zip(ports.listeners).collect();
         let mut of_stand_in = Targets::from([(0, stand_in.address())]);
         if let GatewayPorts::Own(address) = stand_in.gateway_ports() {
             of_stand_in.insert(1, address);

@@ -186,7 +186,7 @@ impl Node {
             log::warn!("this host leads the partitions {partitions:?}");
         }
         let connect = |_| replication::connect(waker.clone());
-        let (proposers, shards): (_, Vec<_>) = self.config.shards.iter().map(connect).unzip();
+        let (proposers, shards): (_, Vec<_>) = (0..self.config.shards).map(connect).unzip();
         shards.iter().for_each(|shard| shard.set_format(self.roster.format));
         self.leading = Some(Leading {
             shards,

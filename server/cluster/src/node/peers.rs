@@ -6,7 +6,8 @@
 
 use super::{News, Node};
 use crate::limits::{
-    AWAY_TICKS, PROBATION_TICKS, REPEAT_TICKS, SICK_INCIDENTS, SILENT_TICKS, TUNNEL_TICKS,
+    AWAY_TICKS, OLDEST_PEER_FORMAT, PROBATION_TICKS, REPEAT_TICKS, SICK_INCIDENTS, SILENT_TICKS,
+    TUNNEL_TICKS,
 };
 use crate::wire::{Body, Envelope, OTHER_SECRET, Report};
 use ringway_gateway::resources::DriverInUse;
@@ -55,6 +56,12 @@ impl Node {
     pub(super) fn admit(&mut self, envelope: &Envelope) -> bool {
         let Envelope { from, to, run, ref address, .. } = *envelope;
         if ![0, self.id()].contains(&to) {
+            return false;
+        }
+        if envelope.format < OLDEST_PEER_FORMAT {
+            self.warn_once(format!(
+                "{address} is ignored, because its version is older than 0.2.0: upgrade it"
+            ));
             return false;
         }
         if self.roster.removed.contains(&from) {
@@ -211,7 +218,7 @@ impl Node {
             number: self.reports,
             clients: self.config.clients.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            shards: self.config.shards.clone(),
+            shards: vec![String::new(); self.config.shards],
             handoffs: remote::VERSION,
             drivers: DriverInUse::here(),
             wants_entry: self.wants_entry() || self.awaits_first_write(),

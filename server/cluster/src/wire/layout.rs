@@ -87,10 +87,10 @@ pub struct Leader {
     /// Its address for other hosts.
     #[prost(string, tag = 3)]
     pub address: String,
-    /// The address of each of its shards for clients.
+    /// One text for each of its shards. Only their number counts.
     #[prost(string, repeated, tag = 4)]
     pub shards: Vec<String>,
-    /// Its own address for clients. Earlier versions leave it out.
+    /// Its address for clients.
     #[prost(string, tag = 5)]
     pub clients: String,
 }

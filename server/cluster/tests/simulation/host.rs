@@ -36,8 +36,8 @@ pub struct Host {
     pub stalled_until_ms: u64,
     pub full_until_ms: u64,
     pub is_outdated: bool,
-    /// Whether its next process names no format, like a program before format 7.
-    pub is_old: bool,
+    /// By how many storage formats its next process is older than this program.
+    pub formats_behind: u16,
     /// Its `--cluster-hosts`.
     pub list: Vec<String>,
     pub zone: &'static str,
@@ -93,7 +93,7 @@ impl Host {
             stalled_until_ms: 0,
             full_until_ms: 0,
             is_outdated: false,
-            is_old: false,
+            formats_behind: 0,
             list: Vec::new(),
             zone: "",
             number,
@@ -285,9 +285,9 @@ impl Host {
             clients: String::new(),
             hosts: self.list.clone(),
             zone: self.zone.to_owned(),
-            shards: vec![String::new(); shards],
+            shards,
             piece_bytes: chance.pick(&[1 << 10, 1 << 20]),
-            format: if self.is_old { 0 } else { NEWEST_VERSION.into() },
+            format: (NEWEST_VERSION - self.formats_behind).into(),
             run: chance.between(1, u64::MAX),
         };
         let shards: Box<dyn Shards> = match real {

@@ -166,7 +166,7 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
         clients,
         hosts: Vec::new(),
         zone: String::new(),
-        shards: vec![String::new()],
+        shards: 1,
         piece_bytes: 1,
         format: 0,
         run: 1,

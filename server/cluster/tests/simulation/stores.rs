@@ -16,6 +16,7 @@ use ringway_shards::queue::stores::{Bundle, Stores};
 use ringway_shards::queue::{Store, StoreConfig};
 use ringway_shards::replication::Proposer;
 use ringway_shards::storage::archive::Archive;
+use ringway_shards::storage::format::NEWEST_VERSION;
 use ringway_shards::storage::loader::Loader;
 use ringway_shards::world::Now;
 use ringway_simulator::cluster::check_kept;
@@ -159,7 +160,7 @@ impl Shards for Queues {
         for Leading { number: shard, stores, proposer, loader, reads, replies } in &mut self.leading
         {
             proposer.note_committed(stores, |_| {});
-            shared.old_readers.insert(stores.journal().has_old_readers());
+            shared.old_readers.insert(!stores.journal().allows(NEWEST_VERSION));
             stores.tell_time(now);
             stores.expire(now);
             if reads.complete(loader) {

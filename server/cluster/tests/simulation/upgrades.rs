@@ -1,4 +1,4 @@
-//! Clusters whose hosts run different versions. An old host is one that names no format.
+//! Clusters whose hosts run different versions. An old host names the format before the newest.
 
 use ringway_gateway::cluster::Request;
 use ringway_proto::JoinClusterRequest;
@@ -8,13 +8,13 @@ use crate::world::World;
 
 fn old_cluster(seed: u64) -> World {
     let mut world = listed(seed);
-    world.hosts.iter_mut().for_each(|host| host.is_old = true);
+    world.hosts.iter_mut().for_each(|host| host.formats_behind = 1);
     world.until("the cluster is whole", World::is_whole);
     world
 }
 
 fn upgrade(world: &mut World, host: usize) {
-    world.hosts[host].is_old = false;
+    world.hosts[host].formats_behind = 0;
     world.hosts[host].crash(0, &mut world.shared);
     world.pass(3_000);
 }
@@ -71,7 +71,7 @@ fn a_new_cluster_never_has_old_readers_and_refuses_an_old_host() {
     for mut world in [World::new(1, None), listed(2)] {
         world.until("the cluster is whole", World::is_whole);
         world.hosts[2].erase(&mut world.shared);
-        world.hosts[2].is_old = true;
+        world.hosts[2].formats_behind = 1;
         world.pass(3_000);
         for member in [0, 1].map(|host| world.hosts[host].address.clone()) {
             let join = Request::Join(JoinClusterRequest { member, replaces: String::new() });
@@ -89,7 +89,7 @@ fn a_new_cluster_never_has_old_readers_and_refuses_an_old_host() {
 #[test]
 fn a_new_host_founds_no_cluster_with_an_old_one() {
     let mut world = listed(1);
-    world.hosts[1].is_old = true;
+    world.hosts[1].formats_behind = 1;
     world.pass(5_000);
     assert!(problem(&world, 0).ends_with("upgrade them (host-1:7310)"));
     upgrade(&mut world, 1);
@@ -105,6 +105,25 @@ fn an_old_program_on_a_backup_is_excluded_by_hosts_that_have_restarted() {
     world.pass(1_000);
     world.hosts.iter_mut().for_each(|host| host.crash(0, &mut world.shared));
     world.hosts[2].restore(backup, &mut world.shared);
-    world.hosts[2].is_old = true;
+    world.hosts[2].formats_behind = 1;
     world.until("its status makes the operator erase it", |world| world.hosts[2].id != id);
+}
+
+#[test]
+fn a_member_from_before_the_last_release_is_ignored_until_its_upgrade() {
+    let mut world = old_cluster(1);
+    let is_heard = |world: &mut World| {
+        let answer = world.hosts[0].answer_to(Request::Status);
+        world.pass(1_000);
+        let members = answer.try_recv().expect("an answer").expect("a status").members;
+        members.iter().any(|it| it.address == world.hosts[2].address && it.reachable)
+    };
+    (0..2).for_each(|host| upgrade(&mut world, host));
+    assert!(is_heard(&mut world));
+    world.hosts[2].formats_behind = 2;
+    world.hosts[2].crash(0, &mut world.shared);
+    world.pass(10_000);
+    assert!(!is_heard(&mut world));
+    upgrade(&mut world, 2);
+    world.until("the cluster is whole", World::is_whole);
 }

@@ -60,7 +60,7 @@ pub struct Shared {
     pub is_disk_tight: bool,
     /// The partitions that have got a leader in each layout.
     pub led: BTreeSet<(LayoutId, u32)>,
-    /// The values of `has_old_readers` that the turns of shards have seen.
+    /// Whether turns of shards have found that a member cannot read the newest format.
     pub old_readers: BTreeSet<bool>,
     /// Whether the clients send no requests.
     pub is_idle: bool,

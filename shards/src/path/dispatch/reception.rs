@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringway_protocol::greeting::{
-    ClusterId, Greet, Membership, ONE_PORT_VERSION, ServerId, Welcome, wanted_shard,
+    ClusterId, Greet, ONE_PORT_VERSION, ServerId, Welcome, wanted_shard,
 };
 use ringway_protocol::limits::{FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, TAKE_MESSAGES_MAX};
 use ringway_protocol::{Code, Frame, Header, Kind, Rejection};
@@ -36,8 +36,6 @@ pub struct Reception {
     pub users: Arc<Table>,
     /// Where logins, refusals and changes are reported.
     pub audit: Option<Audit>,
-    /// The address of each shard, as clients can reach it.
-    pub addresses: Vec<String>,
     /// See [`ServerId::start`].
     pub start: u64,
     /// Milliseconds of silence after which a peer is probed.
@@ -115,15 +113,8 @@ impl<S> Dispatcher<'_, S> {
             Ok(welcome) => {
                 let Header { stream, request, .. } = frame.header;
                 let header = Header::reply(Kind::Greet, Code::Ok, stream, request);
-                let of = |it: &Arc<dyn Proxy>| Membership {
-                    cluster: Some(it.cluster()),
-                    hosts: it.hosts(),
-                };
-                let membership = self.reception.proxy.as_ref().map(of).unwrap_or_default();
-                let server = self.identify(connection);
-                ringway_protocol::frame::write(&mut connection.outbox.bytes, header, |out| {
-                    welcome.encode_whole(&membership, &server, out);
-                });
+                let out = &mut connection.outbox.bytes;
+                ringway_protocol::frame::write(out, header, |out| welcome.encode(out));
                 connection.phase = Phase::Ready;
                 Flow::Welcomed
             }
@@ -189,7 +180,8 @@ impl<S> Dispatcher<'_, S> {
             gate.admit(Credentials { token: greet.token, names: &names, address }, is_optional)?;
         connection.identity = Identity { user, interface: Interface::Native };
         (connection.seat, connection.greeted) = (seat, (version, frame.header.stream));
-        let partitions = self.performer.stores.partitions();
+        let (partitions, proxy) =
+            (self.performer.stores.partitions(), self.reception.proxy.as_ref());
         Ok(Welcome {
             version,
             shard: self.performer.shard as u16,
@@ -199,8 +191,11 @@ impl<S> Dispatcher<'_, S> {
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
             wait_bytes_max: WAIT_BYTES_MAX as u32,
             heartbeat_ms: self.reception.heartbeat_ms,
-            shards: self.reception.addresses.clone(),
+            shards: partitions.shards(),
             partitions: (0..partitions.count()).map(|it| partitions.shard(it) as u8).collect(),
+            cluster: proxy.map(|it| it.cluster()).unwrap_or_default(),
+            hosts: proxy.map(|it| it.hosts()).unwrap_or_default(),
+            server: self.identify(connection),
         })
     }
 }

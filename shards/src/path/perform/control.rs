@@ -3,10 +3,9 @@
 use std::rc::Rc;
 
 use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Rejection, Reply};
-use ringway_requests::operations::Operation;
 use ringway_requests::queues::Ask as OfQueue;
 use ringway_requests::words::{
-    Ask, Attributes, FullSchedule, LabelledJob, List, Next, Page, Wait, from_json, to_json,
+    Ask, FullSchedule, LabelledJob, List, Next, Page, Wait, from_json, to_json,
 };
 use ringway_workflows::Refused;
 
@@ -17,18 +16,7 @@ use crate::limits::SHED_PUTS_PERCENT;
 use crate::origin::UserId;
 use crate::path::routes::Route;
 use crate::queue::Store;
-use crate::queue::journal::{AGEING_FORMAT, OWNERS_FORMAT};
 use crate::storage::archive::Shortage;
-
-pub(super) const OLD_HOSTS: Rejection = Rejection::new(
-    Code::Unsupported,
-    "job control begins when all members of the cluster run this version: upgrade the other hosts",
-);
-
-pub(super) const NEW_SETTINGS: Rejection = Rejection::new(
-    Code::Unsupported,
-    "some members of the cluster cannot read these settings: upgrade the other hosts",
-);
 
 const ONLY_OWN_JOBS: Rejection = Rejection::new(
     Code::Forbidden,
@@ -183,14 +171,6 @@ impl Performer {
 
     /// Checks the conditions of a request other than the permission for its queue.
     fn may_control(&self, user: UserId, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
-        // These decide later whether they record anything new.
-        let checks_itself =
-            matches!(ask, Ask::Declare(_) | Ask::Alter(_) | Ask::Update(_) | Ask::Move(_));
-        let changes_state = Operation::of_control(ask).audit.is_some();
-        if changes_state && !checks_itself && self.stores.journal().has_old_readers() {
-            return Err(OLD_HOSTS);
-        }
-        let knows_pools = self.stores.journal().allows(OWNERS_FORMAT);
         if self.spreads.has(queue) || self.spreads.whole(queue).is_some() {
             Route::of_control(ask).check()?;
         }
@@ -213,13 +193,6 @@ impl Performer {
             }
         }
         match ask {
-            Ask::Begin(_) | Ask::Refuse(_) | Ask::Handlers(_) if !knows_pools => Err(OLD_HOSTS),
-            Ask::SetSchedule(rule)
-                if rule.attributes != Attributes::default()
-                    && !self.stores.journal().allows(AGEING_FORMAT) =>
-            {
-                Err(NEW_SETTINGS)
-            }
             Ask::SetSchedule(_) => {
                 self.gate.check(
                     user,

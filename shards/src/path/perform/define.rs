@@ -9,10 +9,8 @@ use ringway_requests::words::{Ask, Declare, Defined, from_json, to_json};
 use ringway_workflows::Refused;
 
 use super::Performer;
-use super::control::{NEW_SETTINGS, OLD_HOSTS};
 use crate::origin::UserId;
 use crate::queue::NOT_SPREAD;
-use crate::queue::journal::AGEING_FORMAT;
 
 /// A request with a patch.
 pub(crate) enum Patching {
@@ -99,7 +97,7 @@ impl Performer {
     /// Notes that a request has named the limits that a queue has, if its user may choose them.
     pub(super) fn choose_limits(&mut self, user: UserId, queue: QueueId) -> Result<(), Rejection> {
         let may = self.gate.may(user, Permission::Administer, self.stores.get(queue).name(queue)?);
-        if may && !self.stores.journal().has_old_readers() {
+        if may {
             self.stores.of(queue).choose_limits(queue)?;
         }
         Ok(())
@@ -188,12 +186,6 @@ impl Performer {
         old: &Definition,
         new: &Definition,
     ) -> Result<(), Rejection> {
-        if new.features != old.features && self.stores.journal().has_old_readers() {
-            return Err(OLD_HOSTS);
-        }
-        if new.features.strict_declare && !self.stores.journal().allows(AGEING_FORMAT) {
-            return Err(NEW_SETTINGS);
-        }
         let target = new.features.dead_letters.as_ref();
         let target = target.filter(|_| target != old.features.dead_letters.as_ref());
         target.map_or(Ok(()), |name| self.may_administer(user, name))

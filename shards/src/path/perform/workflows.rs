@@ -7,11 +7,9 @@ use ringway_protocol::{Code, Kind, LeaseId, Permission, QueueId, Records, Reject
 use ringway_workflows::words::{Ask, Cancel, Retry, Step};
 use ringway_workflows::{Definition, Inquiry, Refused, Send, Stored, Trouble};
 
-use super::control::{NEW_SETTINGS, OLD_HOSTS};
 use super::finish::{Forward, Sender};
 use super::{Asker, Performed, Performer};
 use crate::origin::{Origin, UserId};
-use crate::queue::journal::{AGEING_FORMAT, OWNERS_FORMAT};
 use crate::queue::{Answer, Asked, Posting, StepQuestion};
 use crate::world::Outgoing;
 
@@ -103,14 +101,7 @@ impl Performer {
     /// Checks the conditions of a request other than the permission for the workflow's queue. A
     /// user who defines a workflow must be allowed to put messages into the queues of its steps.
     fn may_ask_workflow(&self, user: UserId, queue: QueueId, ask: &Ask) -> Result<(), Rejection> {
-        let knows_origins = self.stores.journal().allows(OWNERS_FORMAT);
         match ask {
-            Ask::Start(start)
-                if !knows_origins && (start.tenant.is_some() || start.priority > 0) =>
-            {
-                Err(OLD_HOSTS)
-            }
-            Ask::Cancel(Cancel { stop: true, .. }) if !knows_origins => Err(OLD_HOSTS),
             // A signal comes from another service, as a rule.
             Ask::Cancel(Cancel { id, .. })
             | Ask::Retry(Retry { id, .. })
@@ -122,14 +113,6 @@ impl Performer {
             Ask::Define(text) => {
                 self.may_add_to(queue)?;
                 let definition = Definition::parse(text);
-                if !knows_origins && definition.as_ref().is_ok_and(Definition::has_new_settings) {
-                    return Err(OLD_HOSTS);
-                }
-                if definition.as_ref().is_ok_and(|it| it.needs_format_13)
-                    && !self.stores.journal().allows(AGEING_FORMAT)
-                {
-                    return Err(NEW_SETTINGS);
-                }
                 let mut queues = definition.iter().flat_map(Definition::queues);
                 queues.try_for_each(|to| self.gate.check(user, Some(Permission::Put), to))
             }

@@ -1,6 +1,6 @@
 //! A client to which things are pushed between the replies to what it asks.
 
-pub use crate::peer::{PATIENCE, subscribe};
+pub use crate::peer::{PATIENCE, routes, subscribe};
 
 use crate::peer::{self, Received, batch, name_on, plane, take};
 use crate::waiting::reaches;
@@ -49,7 +49,7 @@ pub struct Peer {
 impl Peer {
     /// Connected and greeted.
     pub fn connect(plane: &Plane) -> Self {
-        let client = peer::Peer::connect(plane.shard_addresses()[0]);
+        let client = peer::Peer::connect(routes(plane)[0]);
         Self { client, pushed: VecDeque::new(), shards: plane.stats().len() }
     }
 

@@ -26,7 +26,7 @@ impl Found {
         found: Result<T, Error>,
         create: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Trouble> {
-        let dataset = client.dataset().await.map_err(trouble)?;
+        let dataset = Some(client.dataset().await.map_err(trouble)?);
         let before = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let code = found.as_ref().err().and_then(Error::code);
         let is_missing = matches!(code, Some(Code::NoSuchQueue | Code::NoSuchGroup));

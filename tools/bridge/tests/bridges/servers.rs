@@ -125,7 +125,7 @@ impl Server {
             let program = std::env::var("RINGWAY").unwrap_or_else(|_| usual.to_owned());
             let data = folder.join("data").display().to_string();
             let arguments =
-                ["serve", "--shards=1", "--shard-ports=none", "--data", &data, "--listen", address];
+                ["serve", "--shards=1", "--data", &data, "--listen", address];
             let arguments = [arguments.map(str::to_owned).into(), more(&program, folder)].concat();
             (program.into(), arguments)
         })

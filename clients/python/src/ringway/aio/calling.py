@@ -12,7 +12,7 @@ from ringway.core.question import Question
 from ringway.core.sources import Reading
 from ringway.core.ticket import Waiter
 from ringway.errors import ClientClosed, JobCancelled, NoSuchJob, NoSuchQueue, RingwayError
-from ringway.mailbox import Mailbox
+from ringway.network.mailbox import Mailbox
 
 
 class Call:

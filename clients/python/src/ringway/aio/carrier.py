@@ -15,9 +15,9 @@ from ringway.core.deadline import Deadline, Timeout
 from ringway.core.replies import Placed
 from ringway.core.requests import Request
 from ringway.core.ticket import Waiter
-from ringway.engine import Engine, State
 from ringway.errors import RingwayError, unpicklable
-from ringway.settings import Settings
+from ringway.network.engine import Engine, State
+from ringway.network.settings import Settings
 
 T = TypeVar("T")
 

@@ -19,7 +19,6 @@ from ringway.core.lease import Lease
 from ringway.core.replies import Settled
 from ringway.core.requests import Request
 from ringway.core.ticket import Callback, Waiter
-from ringway.engine import LIMITS_SECONDS, Engine
 from ringway.errors import (
     DeadlineExceeded,
     Draining,
@@ -28,6 +27,7 @@ from ringway.errors import (
     RingwayError,
     Unreachable,
 )
+from ringway.network.engine import LIMITS_SECONDS, Engine
 
 if TYPE_CHECKING:
     from ringway.aio.source import Source

@@ -17,7 +17,7 @@ from weakref import ref
 from ringway.aio.absence import Absence
 from ringway.aio.carrier import Carrier
 from ringway.core import arguments, held, requests, settling
-from ringway.core.answers import CORRELATION, REPLY_TO
+from ringway.core.answers import REPLY_TO
 from ringway.core.arguments import Seconds, Text, switch
 from ringway.core.deadline import Timeout
 from ringway.core.lease import Lease, Way
@@ -38,7 +38,6 @@ from ringway.errors import (
     RingwayError,
     Stale,
     TooLarge,
-    Unsupported,
 )
 
 if TYPE_CHECKING:
@@ -356,14 +355,9 @@ class Message:
         if self.settled:
             raise self._late(ResultLate)
         request = requests.done(self.lease.queue, self.lease.id, self._position, result)
-        try:
-            settled = await self._store(
-                lambda: self._ask(settling.noted(self.lease, {self._position}, "result", request))
-            )
-        except Unsupported:
-            if REPLY_TO not in self.headers:
-                raise
-            settled = await self._reply_by_transfer(result)
+        settled = await self._store(
+            lambda: self._ask(settling.noted(self.lease, {self._position}, "result", request))
+        )
         if settled.late:
             raise self._late(ResultLate)
         self.renew_lease()
@@ -409,19 +403,6 @@ class Message:
         # The request of a cancelled call may still settle it first.
         may_be_late, how = self.was_tried, not_begun if self.is_blocked else requests.nack
         tell(self._carrier, settle([self], "nack", how), may_be_late)
-
-    async def _reply_by_transfer(self, result: bytes) -> Settled:
-        """Answers with a server that does not know the request Finish."""
-        headers = self.headers
-        name = headers[REPLY_TO].decode()
-        correlation = {CORRELATION: headers.get(CORRELATION, b"")}
-        answer = NewMessage(result, ttl=self._record.ttl or None, headers=correlation)
-        partition = self._carrier.engine.partition_of(name)
-        queue = await self._carrier.call(requests.open_queue(name, partition))
-        with suppress(Stale):
-            return (await self._carrier.call(self._transfer([answer.record()], queue))).settled
-        self.lease.miss({self._position})
-        return Settled(0, 1, 0)
 
     def _transfer(self, records: list[bytes], to: int) -> Request[Transferred]:
         lease, positions = self.lease, {self._position}

@@ -19,7 +19,7 @@ from ringway.core.question import Question
 from ringway.core.records import NewMessage
 from ringway.core.replies import Description
 from ringway.errors import Draining
-from ringway.mailbox import RETRY_SECONDS
+from ringway.network.mailbox import RETRY_SECONDS
 
 if TYPE_CHECKING:
     from ringway.aio.queue import Queue

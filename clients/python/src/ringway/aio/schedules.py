@@ -16,7 +16,7 @@ from ringway.core.setup import Kind, Make, removing
 from ringway.errors import InvalidArgument
 
 if TYPE_CHECKING:
-    from ringway.tasks import Task
+    from ringway.tasks.app import Task
 
 
 class Scheduled:
@@ -77,7 +77,6 @@ class Scheduled:
             "skip_missed": arguments.switch(skip_missed, "skip_missed"),
             **encoded("payload", payload),
         }
-        # Earlier servers refuse these fields, also if they are empty.
         if priority is not None:
             rule["priority"] = arguments.whole(priority, "priority", 7)
         if given:

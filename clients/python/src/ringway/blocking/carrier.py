@@ -23,12 +23,12 @@ from ringway.core.deadline import Deadline, Timeout
 from ringway.core.replies import Placed
 from ringway.core.requests import Request
 from ringway.core.ticket import Lock, Sleeper, Waiter
-from ringway.engine import Engine
+from ringway.network.engine import Engine
 from ringway.errors import ClientClosed, RingwayError, unpicklable
-from ringway.loan import Exchange, Loan
+from ringway.network.loan import Exchange, Loan
 from ringway.reactor.loop import Reactor, can_poll
 from ringway.reactor.threads import Background, PolledLock, is_cooperative
-from ringway.settings import Settings
+from ringway.network.settings import Settings
 
 T = TypeVar("T")
 EXIT_SECONDS = 5

@@ -22,9 +22,16 @@ from ringway.core.records import NewMessage
 from ringway.core.replies import Binding, Listed, Published
 from ringway.core.setup import Setups
 from ringway.core.sources import Reading
-from ringway.engine import State
 from ringway.errors import InvalidArgument
-from ringway.settings import Settings, hosts_of, is_encrypted, read_token, token_of, variable
+from ringway.network.engine import State
+from ringway.network.settings import (
+    Settings,
+    hosts_of,
+    is_encrypted,
+    read_token,
+    token_of,
+    variable,
+)
 
 if TYPE_CHECKING:
     import ssl
@@ -75,7 +82,7 @@ def connect(
     context = tls if tls and not isinstance(tls, int | str) else None
     wants_tls = is_encrypted(address) if wants_tls is None else arguments.switch(wants_tls, "tls")
     if context is None and wants_tls:
-        from ringway.tls import context as make_context
+        from ringway.network.tls import context as make_context
 
         context = make_context(ca, cert, key)
     elif context is None and (ca or cert):

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from secrets import randbits
 from typing import Any, Generic, Protocol, TypeVar
 
-from ringway.commits import refuse_uncommitted
 from ringway.core import arguments
 from ringway.core.arguments import Label, Seconds
+from ringway.core.commits import refuse_uncommitted
 from ringway.core.control import JobDetails, JobState, read_job
 from ringway.core.deadline import Timeout
 from ringway.core.waiting import FIRST_SLEEP_MS, Waiting

@@ -20,7 +20,6 @@ from ringway.core.lease import Lease
 from ringway.core.replies import Settled
 from ringway.core.requests import Request
 from ringway.core.ticket import Callback, Waiter
-from ringway.engine import LIMITS_SECONDS, Engine
 from ringway.errors import (
     DeadlineExceeded,
     Draining,
@@ -29,6 +28,7 @@ from ringway.errors import (
     RingwayError,
     Unreachable,
 )
+from ringway.network.engine import LIMITS_SECONDS, Engine
 
 if TYPE_CHECKING:
     from ringway.blocking.source import Source

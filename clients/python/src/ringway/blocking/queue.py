@@ -67,7 +67,6 @@ from ringway.errors import (
     Refused,
     RingwayError,
     TooLarge,
-    Unsupported,
 )
 
 if TYPE_CHECKING:
@@ -79,13 +78,6 @@ log = logging.getLogger("ringway")
 T = TypeVar("T")
 _ANSWER_SECONDS = 0.1
 """A put that is confirmed waits no longer for a new description of its queue."""
-
-
-def _answered(reply: Any) -> Any:
-    """The reply to a request that the client does not send to an older server."""
-    if reply is None:
-        raise Unsupported("the server is older than this client: upgrade it", Fate.NOT_SENT)
-    return reply
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,14 +229,14 @@ class Queue(Source, Scheduled):
         self._change("alter", patch_of(changes))
 
     def _change(self, way: str, patch: dict[str, Any]) -> None:
-        _answered(self.ask(lambda queue: requests.patch(queue, way, patch)))
+        self.ask(lambda queue: requests.control(queue, way, patch))
         self._remember_options(patch)
         self.describe()
 
     def options(self) -> dict[str, Any]:
         """The values of all options and controls, as :meth:`alter` takes them."""
-        defined = self.ask(lambda queue: requests.patch(queue, "options", {}))
-        return values_of(_answered(defined)["options"])
+        defined = self.ask(lambda queue: requests.control(queue, "options", {}))
+        return values_of(defined["options"])
 
     def rename(self, name: str) -> None:
         """Renames the queue and its dead letters. Messages, groups and bindings stay.
@@ -393,7 +385,7 @@ class Queue(Source, Scheduled):
             except Draining as error:  # the move continues when its Raft group is back
                 absence.pause(error, inf)
                 continue
-            if _answered(reply)["state"] == "completed":
+            if reply["state"] == "completed":
                 return Moved(reply["moved"], reply["refused"], False)
             if reply["state"] != "running":
                 raise Conflict(f"the move has ended early, after {reply['moved']} messages")
@@ -466,7 +458,7 @@ class Queue(Source, Scheduled):
         if not patch:
             partition = self._carrier.engine.partition_of(self.name)
             return self._carrier.call(requests.declare(self.name, None, partition), deadline)
-        return int(_answered(self._carrier.call(self._declaration(patch), deadline))["queue"])
+        return int((self._carrier.call(self._declaration(patch), deadline))["queue"])
 
     def _open(self, deadline: Deadline) -> int:
         partition = self._carrier.engine.partition_of(self.name)
@@ -474,7 +466,7 @@ class Queue(Source, Scheduled):
 
     def _declaration(self, patch: dict[str, Any], **fields: object) -> Request[Any]:
         declare = {"name": self.name, "options": patch, **fields}
-        request = requests.patch(FIRST_PARTITION, "declare", declare)
+        request = requests.control(FIRST_PARTITION, "declare", declare)
         return replace(request, partition=self._carrier.engine.partition_of(self.name))
 
     def declare_or_update(self, patch: dict[str, Any]) -> None:
@@ -580,7 +572,7 @@ class Queue(Source, Scheduled):
         if not setup.is_declared:
             number = self._open(deadline)
             if setup.options and number != setup.queue:
-                alter = requests.patch(number, "alter", setup.options)
+                alter = requests.control(number, "alter", setup.options)
                 self._repeat("its options", alter, deadline)
             return number
         try:

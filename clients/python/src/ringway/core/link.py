@@ -21,12 +21,10 @@ from ringway.core.fields import Fields
 from ringway.core.frames import FRAME_BYTES_MAX, HEADER, Frame, FrameReader, frame
 from ringway.core.lease import Lease
 from ringway.core.replies import Cluster, Greeting, read_delivery, read_greeting
-from ringway.core.requests import OLDER_HOST
 from ringway.core.subscription import Subscription
 from ringway.core.ticket import Callback, Ticket
 from ringway.errors import (
     ClientClosed,
-    Conflict,
     ConnectFailed,
     ConnectionLost,
     DeadlineExceeded,
@@ -38,7 +36,6 @@ from ringway.errors import (
     TurnedAway,
     Unauthorized,
     Unreachable,
-    Unsupported,
     UnsupportedVersion,
     refusal,
 )
@@ -75,14 +72,9 @@ _OUR_FAULT = (Code.MALFORMED, Code.FRAME_TOO_LARGE, Code.UNKNOWN_KIND)
 
 @dataclass(slots=True)
 class Abilities:
-    """What the links of a client have learnt about their server; None while it is not known.
+    """What the links of a client have learnt about their server."""
 
-    A server ends the connection on which it gets a kind of request that it does not know.
-    """
-
-    finish: bool | None = None
     cluster: Cluster | None = None
-    lacks_control: bool = False
     hosts: tuple[str, ...] = ()
     has_greeted: bool = False
 
@@ -233,23 +225,11 @@ class Link:
             if not ticket.may_be_sent(now):
                 ticket.fail(ConnectionLost("there was no connection again while it was safe"))
                 continue
-            if self._abilities.finish is False and ticket.request.kind == Kind.FINISH:
-                if ticket.request.fallback is None:
-                    ticket.fail(Unsupported("the server is too old for this: upgrade it"))
+            if ticket.request.sleeps and self._sleeping >= SLEEPING_MAX:
+                if ticket.request.look is None:
+                    put_off.append(ticket)
                     continue
-                ticket.request = ticket.request.fallback
-            is_crowded = ticket.request.sleeps and self._sleeping >= SLEEPING_MAX
-            if is_crowded and ticket.request.fallback is None:
-                put_off.append(ticket)
-                continue
-            if is_crowded or ticket.request.version > self.greeting.version:
-                if ticket.request.fallback is None:
-                    if ticket.request.sleeps and ticket.sendings:
-                        ticket.fail(Conflict(OLDER_HOST))
-                    else:
-                        ticket.answer(None)
-                    continue
-                ticket.request = ticket.request.fallback
+                ticket.request = ticket.request.look
             if ticket.request.wait and self._waits >= waits_max:
                 put_off.append(ticket)
                 continue
@@ -288,14 +268,8 @@ class Link:
                 again.append(Ticket(unread, Callback(is_obsolete=push.done)))
             again.append(Ticket(push.request, push))
             push.interrupted()
-        if self._goodbye and self._goodbye[0] == Code.UNKNOWN_KIND:
-            self._refuse_controls()
-        blamed = self._blamed()
-        finishes = [one for one in self.flight.values() if one.request.kind == Kind.FINISH]
-        if finishes and self._goodbye and self._goodbye[0] == Code.UNKNOWN_KIND:
-            self._abilities.finish, blamed = False, []
-            for ticket in finishes:
-                ticket.sendings -= 1
+        is_our_fault = self._goodbye and self._goodbye[0] in _OUR_FAULT
+        blamed = list(self.flight.values()) if is_our_fault else []
         for ticket in sorted(self.flight.values(), key=lambda it: it not in self._put_off):
             if self._has_clean_end and not ticket.request.sleeps and ticket not in self._put_off:
                 ticket.sendings -= 1
@@ -435,7 +409,7 @@ class Link:
             is_as_known = greeting.is_of_server(first) and greeting.partitions == first.partitions
             if not is_as_known or greeting.shard != self.shard:
                 raise ConnectFailed("it leads to another server or shard")
-        if greeting.cluster not in (None, self._abilities.cluster):
+        if greeting.cluster != self._abilities.cluster:
             if not self.adopts:
                 self._greeted = False
                 raise OtherCluster("it belongs to a different cluster than the other hosts")
@@ -461,11 +435,6 @@ class Link:
         self._failures = 0
         self._waits -= ticket.request.wait > 0
         self._sleeping -= ticket.request.sleeps
-        if ticket.request.fallback and one.code == Code.UNSUPPORTED:
-            ticket.request = ticket.request.fallback
-            ticket.sendings -= 1
-            self.submit_first([ticket])
-            return
         if one.code:
             if one.code == Code.DRAINING and one.body == GOING_DOWN and not ticket.waiter.done():
                 ticket.sendings -= 1
@@ -520,29 +489,6 @@ class Link:
             self.submit(Ticket(push.request, push), now)
         else:
             push.set_exception(refusal(one.code, one.body.decode("utf-8", "replace")))
-
-    def _refuse_controls(self) -> None:
-        """Job control is the newest kind, so a server that lacks any kind lacks this one. Older
-        kinds get another attempt."""
-        self._abilities.lacks_control = True
-        for number, ticket in list(self.flight.items()):
-            if ticket.request.kind == Kind.CONTROL:
-                del self.flight[number]
-                self._goodbye = None
-                ticket.fail(Unsupported("the server is too old for job control: upgrade it"))
-
-    def _blamed(self) -> list[Ticket]:
-        """The requests in flight that may have violated the protocol, if the server reported
-        that."""
-        if self._goodbye is None or self._goodbye[0] not in _OUR_FAULT:
-            return []
-        unknown_kind = self._goodbye[0] == Code.UNKNOWN_KIND
-        newest = (Kind.UPLOAD, Kind.DOWNLOAD)
-        return [
-            ticket
-            for ticket in self.flight.values()
-            if not unknown_kind or ticket.request.kind in newest
-        ]
 
     def _fate_unknown(self, surely: bool, error: RingwayError) -> RingwayError:
         if surely and self._goodbye:

@@ -11,7 +11,15 @@ from ringway.core import figures
 from ringway.core.fields import Fields
 from ringway.core.options import Options, read_options
 from ringway.core.records import Record, read_record
-from ringway.errors import Fate, MoveIncomplete, ProtocolBroken, PublishIncomplete
+from ringway.errors import (
+    Fate,
+    MoveIncomplete,
+    ProtocolBroken,
+    PublishIncomplete,
+    UnsupportedVersion,
+)
+
+PROTOCOL_VERSION = 6
 
 T = TypeVar("T")
 Pause = Literal["nothing", "puts", "takes", "both"]
@@ -47,7 +55,6 @@ class Identity(NamedTuple):
 class Greeting:
     """The server's greeting with its limits and addresses. Times are seconds."""
 
-    version: int
     shard: int
     frame_bytes_max: int
     payload_bytes_max: int
@@ -55,41 +62,31 @@ class Greeting:
     requests_in_flight_max: int
     wait_bytes_max: int
     heartbeat: float
-    shards: tuple[str, ...]
-    """The own port of each shard; an empty text if it has none."""
     partitions: tuple[int, ...]
     """The shard that runs each partition."""
-    cluster: Cluster | None = None
-    """None if the server is too old to name it."""
-    hosts: tuple[str, ...] = ()
+    cluster: Cluster
+    hosts: tuple[str, ...]
     """The addresses of the hosts of that cluster."""
-    identity: Identity | None = None
-    """None before version 6."""
-    shard_hosts: tuple[str, ...] = ()
+    identity: Identity
+    shard_hosts: tuple[str, ...]
     """The address of each shard's host; empty texts for a single server."""
-    dataset: int | None = None
+    dataset: int
     """Identifies the queues of the server. It stays the same through a restart or a failover that
-    keeps them. None before version 6."""
+    keeps them."""
 
     @property
     def layout(self) -> tuple[tuple[str, ...], tuple[int, ...]]:
         """Where the shards and their partitions are."""
-        return self.shard_hosts or self.shards, self.partitions
+        return self.shard_hosts, self.partitions
 
     def is_of_server(self, other: Greeting) -> bool:
-        """Whether both come from one cluster, or from one start of a single server. Before version
-        6 single servers have no identity, so only their numbers of shards can tell them apart."""
-        if (self.version, self.cluster) != (other.version, other.cluster):
-            return False
-        if self.cluster and self.cluster.id:
-            return True
-        return self.identity == other.identity and len(self.shards) == len(other.shards)
+        """Whether both come from one cluster, or from one start of a single server."""
+        is_cluster = self.cluster.id != 0
+        return self.cluster == other.cluster and (is_cluster or self.identity == other.identity)
 
     def ways_to(self, shard: int, peer: str) -> list[str]:
         """The addresses that may lead to a shard more directly than this connection to ``peer``
         does, with the best one first."""
-        if self.identity is None:
-            return [self.shards[shard]] if shard != self.shard and self.shards[shard] else []
         host, is_passed_on = self.shard_hosts[shard], self.identity.via != self.identity.host
         named = [host] if host and host != peer else []
         if shard == self.shard:
@@ -102,25 +99,19 @@ class Greeting:
 def read_greeting(fields: Fields) -> Greeting:
     """The reply to a greeting."""
     version, shard, frame_max, payload_max, take_max = fields.take("HHIII")
+    if version < PROTOCOL_VERSION:
+        raise UnsupportedVersion("the server is older than 0.2.0: upgrade it")
     in_flight_max, wait_bytes_max, heartbeat_ms, shards = fields.take("IIIH2x")
     limits = frame_max, payload_max, take_max, in_flight_max, wait_bytes_max
-    addresses = _texts(fields, shards)
-    # In version 1 each shard runs the partition with its own number.
-    partitions = tuple(fields.piece(fields.number("H2x")) if version > 1 else range(shards))
-    if not partitions or max(partitions) >= shards:
-        raise ProtocolBroken("the greeting has no valid list of partitions")
-    cluster = Cluster(*fields.take("QQ")) if version > 2 else None
-    hosts = _texts(fields, fields.number("B") if version > 4 else 0)
-    identity = dataset = None
-    shard_hosts: tuple[str, ...] = ()
-    if version > 5:
-        data_ms, identity = fields.number("Q"), Identity(*fields.take("QQQ"))
-        dataset = data_ms or identity.start
-        shard_hosts = _texts(fields, 1 + shards)[1:]  # after the version of the program
-        if shard >= shards:
-            raise ProtocolBroken("the greeting comes from a shard that it does not list")
-    heartbeat, server = heartbeat_ms / 1000, (cluster, hosts, identity, shard_hosts, dataset)
-    return Greeting(version, shard, *limits, heartbeat, addresses, partitions, *server)
+    _texts(fields, shards)  # these have no meaning
+    partitions = tuple(fields.piece(fields.number("H2x")))
+    if not partitions or max(*partitions, shard) >= shards:
+        raise ProtocolBroken("the greeting names a shard that does not exist")
+    cluster, hosts = Cluster(*fields.take("QQ")), _texts(fields, fields.number("B"))
+    data_ms, identity = fields.number("Q"), Identity(*fields.take("QQQ"))
+    shard_hosts = _texts(fields, 1 + shards)[1:]  # after the version of the program
+    server = cluster, hosts, identity, shard_hosts, data_ms or identity.start
+    return Greeting(shard, *limits, heartbeat_ms / 1000, partitions, *server)
 
 
 def _texts(fields: Fields, count: int) -> tuple[str, ...]:

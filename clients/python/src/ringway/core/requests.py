@@ -21,7 +21,7 @@ from ringway.core.frames import FRAME_BYTES_MAX
 from ringway.core.options import Options
 from ringway.core.routing import partition_of_id
 from ringway.core.tables import UNREPEATABLE
-from ringway.errors import Fate, InvalidArgument, TooLarge
+from ringway.errors import Fate, TooLarge
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -54,11 +54,8 @@ class Request(Generic[T]):
     """Makes the request that returns the messages of an unwanted reply."""
     subscription: int = 0
     """The subscription that it changes, or 0. Both have to use one connection."""
-    fallback: Request[T] | None = None
-    """The request for a server that does not know this kind."""
-    version: int = 1
-    """The version of the protocol that it needs. An older server gets the fallback, or if there is
-    none, the request is not sent and returns None."""
+    look: Request[T] | None = None
+    """The request that is sent instead if the connection has no room for another that sleeps."""
     sleeps: bool = False
     """Whether it sleeps in the server until an event, without counting as in flight there."""
     renew: Callable[[float], bytes] | None = None
@@ -83,8 +80,7 @@ class Request(Generic[T]):
             self.wait,
             unclaimed,
             self.subscription,
-            self.fallback.then(change) if self.fallback else None,
-            self.version,
+            self.look.then(change) if self.look else None,
             self.sleeps,
             self.renew,
         )
@@ -251,15 +247,12 @@ def failed(
 ) -> Request[replies.Settled]:
     """Reports the error of a job, which is delivered again or becomes a dead letter."""
     one, later = range(position, position + 1), _later(delay) if retry else REJECT
-    request = _finish(queue, lease, one, _FAILED, error, traceback, later, deliveries_max)
-    plain = nack(queue, lease, one, delay) if retry else reject(queue, lease, one)
-    return replace(request, fallback=plain)
+    return _finish(queue, lease, one, _FAILED, error, traceback, later, deliveries_max)
 
 
 def not_begun(queue: int, lease: int, positions: range) -> Request[replies.Settled]:
     """Returns messages to the queue at once, without counting their delivery."""
-    request = _finish(queue, lease, positions, _NOT_BEGUN)
-    return replace(request, fallback=nack(queue, lease, positions))
+    return _finish(queue, lease, positions, _NOT_BEGUN)
 
 
 def progress(queue: int, lease: int, position: int, text: bytes) -> Request[replies.Settled]:
@@ -363,30 +356,14 @@ def remove(queue: int, sequences: Iterable[int] | int) -> Request[replies.Remove
     return _about(Kind.REMOVE, queue, lambda fields: replies.Removed(*fields.take("II")), body)
 
 
-def move(
-    source: int,
-    to: int = 0,
-    group: int = 0,
-    limit: int = 1024,
-    redrive: bool = False,
-    header: tuple[str, bytes] | None = None,
-) -> Request[replies.Moved]:
-    """Moves ready messages to another queue, or with ``to`` 0 to those that their headers name."""
-    if header and not header[0]:
-        raise InvalidArgument("header has no name: leave it out to move all messages")
-    name, value = (header[0].encode(), header[1]) if header else (b"", b"")
-    body = struct.pack("<QIIBBH", to, group, limit, redrive, min(len(name), 255), len(value))
-    return _about(Kind.MOVE, source, _read_moved, body + name + value)
-
-
 def ping() -> Request[None]:
     """Checks that the server answers."""
     return Request(Kind.PING, b"", nothing, None, inf)
 
 
 def withdrawal(numbers: Sequence[int]) -> Request[None]:
-    """Ends the waits of the requests with these numbers. An old server refuses that."""
-    return Request(Kind.PING, struct.pack(f"<{len(numbers)}I", *numbers), nothing, version=2)
+    """Ends the waits of the requests with these numbers."""
+    return Request(Kind.PING, struct.pack(f"<{len(numbers)}I", *numbers), nothing)
 
 
 def echo(body: bytes) -> Request[bytes]:
@@ -431,25 +408,14 @@ def control(queue: int, name: str, value: object) -> Request[Any]:
     return _about(Kind.CONTROL, queue, lambda fields: json.loads(fields.rest()), body, repeat_for)
 
 
-def patch(queue: int, name: str, value: object) -> Request[Any]:
-    """Declares, alters or describes a queue by the names of its options."""
-    return replace(control(queue, name, value), version=4)
-
-
-OLDER_HOST = (
-    "a host with an older version has taken over: if the move has begun, it continues when an "
-    "upgraded host leads"
-)
-
-
 def move_task(queue: int, task: object) -> Request[Any]:
     """Begins a move unless it has begun, and waits for its end."""
-    return replace(control(queue, "move", task), version=4, sleeps=True)
+    return replace(control(queue, "move", task), sleeps=True)
 
 
 def sleeping(wait: Request[T], look: Request[T]) -> Request[T]:
-    """A wait for a job or a run. A server that cannot wait gets the look."""
-    return replace(wait, fallback=look, version=4, sleeps=True)
+    """A wait for a job or a run."""
+    return replace(wait, look=look, sleeps=True)
 
 
 def report(queue: int, text: str) -> Request[None]:
@@ -521,11 +487,6 @@ def _read_extended(fields: Fields) -> tuple[float, int]:
 def _read_group(fields: Fields) -> tuple[int, int]:
     number, changed = fields.take("IB3x")
     return number, changed
-
-
-def _read_moved(fields: Fields) -> replies.Moved:
-    moved, refused, more = fields.take("IIB7x")
-    return replies.Moved(moved, refused, bool(more))
 
 
 def _read_chunk(fields: Fields) -> bytes:

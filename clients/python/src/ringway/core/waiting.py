@@ -14,7 +14,7 @@ PAUSE_SECONDS = 0.002, 0.2
 FIRST_SLEEP_MS = 100
 """The longest sleep before a wait learns that it has found its job."""
 SLEEP_SECONDS = 60
-"""The longest sleep of one request. It stays in an old server if its caller is cancelled."""
+"""The longest sleep of one request."""
 
 
 class Waiting:

@@ -50,7 +50,7 @@ from ringway.django.history import (
     write_outcome,
 )
 from ringway.errors import RingwayError
-from ringway.tasks import running
+from ringway.tasks.app import running
 from ringway.worker import databases
 from ringway.worker.answers import inner
 from ringway.worker.program import LIMITS_BYTES_MAX

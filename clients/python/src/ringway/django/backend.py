@@ -20,9 +20,9 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 
 from ringway.blocking import connect
-from ringway.commits import put_after_commit
 from ringway.core import traces
 from ringway.core.calls import arguments_of, parse_call, write_call
+from ringway.core.commits import put_after_commit
 from ringway.core.control import JobDetails
 from ringway.core.job import ATTEMPTS, TASK, Job, Reject
 from ringway.core.records import Record
@@ -31,8 +31,8 @@ from ringway.django import HEADERS, RETRIES, declared
 from ringway.django.history import HEADER, History, change, moment, read_error, read_outcome
 from ringway.django.options import Options, read_options
 from ringway.errors import InvalidArgument, NoSuchJob
-from ringway.putting import NewJob
-from ringway.tasks import Tasks
+from ringway.tasks.app import Tasks
+from ringway.tasks.putting import NewJob
 
 PRIORITY_STEPS = (-49, -9, 0, 1, 10, 50, 100)
 """The lowest priority of Django for each of the server's priorities 1 to 7."""

@@ -9,7 +9,7 @@ from typing import Any
 
 from ringway.core import arguments
 from ringway.errors import InvalidArgument
-from ringway.settings import is_encrypted, token_of, variable
+from ringway.network.settings import is_encrypted, token_of, variable
 
 CONNECTION = (
     *("address", "token", "token_file", "tls", "ca", "cert", "key"),

@@ -10,9 +10,9 @@ from typing import Any, TypeVar
 
 from ringway.core.requests import Request
 from ringway.core.ticket import Callback, Timer
-from ringway.engine import Engine
+from ringway.core.waits import Future
+from ringway.network.engine import Engine
 from ringway.reactor.futures import Task
-from ringway.waits import Future
 
 T = TypeVar("T")
 log = logging.getLogger("ringway")

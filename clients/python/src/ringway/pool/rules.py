@@ -20,7 +20,7 @@ from ringway.core.replies import Delivery, Description
 from ringway.core.routing import any_part, partition_of_id
 from ringway.core.subscription import Subscription
 from ringway.core.ticket import Callback, Timer, Waiter
-from ringway.engine import Engine, State
+from ringway.core.waits import Future
 from ringway.errors import (
     ClientClosed,
     ConnectionLost,
@@ -30,9 +30,9 @@ from ringway.errors import (
     Refused,
     RingwayError,
     TooManyWaits,
-    Unsupported,
     is_outage,
 )
+from ringway.network.engine import Engine, State
 from ringway.pool import settings as limits
 from ringway.pool.channel import Channel, wake
 from ringway.pool.outcomes import Outcome
@@ -43,7 +43,6 @@ from ringway.pool.settings import PAUSE_SECONDS, REQUEST_SECONDS, Handler, Setti
 from ringway.pool.settler import Settler
 from ringway.pool.watchdog import Watchdog
 from ringway.pool.watches import Watches
-from ringway.waits import Future
 from ringway.worker.answers import result_bytes
 from ringway.worker.program import apps_behind, handlers_of
 
@@ -128,15 +127,14 @@ class Pool:
         self._watches.queue, self._watches.group = queue, group
         self._note_description(description)
 
-        def request(lease: float) -> requests.Request[int]:
+        def request() -> requests.Request[int]:
             self._credit, self._alive = max(self._wanted_credit(), 1), monotonic()
+            lease = limits.POOL_LEASE_SECONDS
             return requests.subscribe(queue, group, self._credit, self._credit_bytes, lease=lease)
 
-        first, old = request(limits.POOL_LEASE_SECONDS), request(limits.OLD_POOL_LEASE_SECONDS)
-        first.renew = lambda _: request(limits.POOL_LEASE_SECONDS).body
-        old.renew = lambda _: request(limits.OLD_POOL_LEASE_SECONDS).body
+        first = request()
+        first.renew = lambda _: request().body
         self.channel.engine.at_part(first, queue, any_part() % description.parts)
-        first.version, first.fallback, old.partition = 6, old, first.partition
         self._feed = _Feed(first, opened, self._accept, self._detach, self._lose_feed)
         self._feed.began = self._note_subscribed
         self.channel.engine.subscribe(self._feed, deadline)
@@ -355,8 +353,6 @@ class Pool:
         request = claim.begin(self._settings, run.terms.attempts, late=is_late)
         try:
             claim.is_announced = await self.channel.ask(request, REQUEST_SECONDS) == "noted"
-        except Unsupported:
-            return True  # a cluster with older hosts counts each delivery as an attempt
         except RingwayError:
             await self.channel.sleep(PAUSE_SECONDS)  # the job would come back at once
         if claim.is_announced and self._is_attached(run):

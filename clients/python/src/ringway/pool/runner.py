@@ -17,7 +17,6 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
-from ringway import hooks
 from ringway.core import held
 from ringway.core.job import Job, Terms
 from ringway.errors import InvalidArgument
@@ -25,7 +24,7 @@ from ringway.pool import loops, outcomes
 from ringway.pool.outcomes import Outcome
 from ringway.pool.runs import Run
 from ringway.pool.settings import Handler
-from ringway.worker import databases
+from ringway.worker import databases, hooks
 
 Tell = Callable[..., None]
 """Calls a function with arguments in the loop of the engine, from any thread."""
@@ -182,7 +181,9 @@ class Runner:
         with self._starting:
             if self._loop is None and not self._is_closed:
                 loop = loops.new_loop()
-                threading.Thread(target=_run, args=[loop], name="ringway-requests", daemon=True).start()
+                threading.Thread(
+                    target=_run, args=[loop], name="ringway-requests", daemon=True
+                ).start()
                 self._loop = loop
         if self._loop is None:
             raise RuntimeError("the pool has ended")

@@ -11,9 +11,9 @@ from ringway.core.arguments import Seconds
 from ringway.core.job import Job
 from ringway.errors import InvalidArgument
 
-POOL_LEASE_SECONDS, OLD_POOL_LEASE_SECONDS = 43_199.997, 43_199.999
+POOL_LEASE_SECONDS = 43_199.997
 """This lease time tells the server that a subscription is that of a pool whose jobs share a
-process, and which shows that it is alive. A server before version 6 knows only the second."""
+process, and which shows that it is alive."""
 CONTINUING_LEASE_SECONDS = 43_199
 """A delivery reports this lease if its jobs continue their sessions in this pool."""
 FROZEN_SECONDS = 4

@@ -12,11 +12,9 @@ from ringway.core.replies import Settled
 from ringway.errors import (
     Conflict,
     Forbidden,
-    InvalidOption,
     NoSuchQueue,
     RingwayError,
     TooLarge,
-    Unsupported,
 )
 from ringway.pool.channel import Channel
 from ringway.pool.outcomes import Outcome
@@ -80,12 +78,10 @@ class Settler:
             self.take_kept(job)
 
     async def _refuse(self, run: Run, claim: Claim) -> None:
-        """Passes a job on to the other pools. It fails if there are none, or the server is old."""
+        """Passes a job on to the other pools. It fails if there are none."""
         self._channel.complain("cannot run a job", run.outcome.text.decode())
         try:
             is_last = await self._channel.ask(claim.refuse(), inf) == "last"
-        except (Unsupported, InvalidOption):
-            is_last = True
         except RingwayError as error:
             return self._failed([(run, claim)], error)
         if is_last:
@@ -120,9 +116,6 @@ class Settler:
             elif kind == "done" and isinstance(error, TooLarge | Forbidden | Conflict):
                 run.log_failure(text := f"the result cannot be stored: {error}")
                 run.outcome = Outcome("rejected", text.encode())
-                self.offer(run)
-            elif kind == "postponed" and isinstance(error, Unsupported):
-                run.outcome.kind = "failed"  # a cluster with older hosts can only retry the job
                 self.offer(run)
             else:
                 self._channel.complain("waits to store an outcome", error)

@@ -8,7 +8,7 @@ from math import inf
 
 from ringway.core import requests
 from ringway.core.control import read_job
-from ringway.errors import NoSuchJob, NoSuchLease, NoSuchQueue, RingwayError, Unsupported
+from ringway.errors import NoSuchJob, NoSuchLease, NoSuchQueue, RingwayError
 from ringway.pool.channel import Channel
 from ringway.pool.runs import Claim, Identity, Run, Stage
 from ringway.pool.settings import DETACHED_LEASE_SECONDS, DETACHED_RENEW_SECONDS, PAUSE_SECONDS
@@ -31,9 +31,8 @@ class Watches:
         while True:
             try:
                 await self._follow(self.queue)
-            except RingwayError as error:
-                is_old = isinstance(error, Unsupported)
-                await self._channel.sleep(WAIT_SECONDS if is_old else PAUSE_SECONDS)
+            except RingwayError:
+                await self._channel.sleep(PAUSE_SECONDS)
 
     async def renew(self, run: Run, claim: Claim) -> None:
         """Extends a lease while its run needs it. After a restart it lasts only a few seconds."""

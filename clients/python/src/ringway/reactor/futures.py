@@ -16,7 +16,7 @@ class Cancelled(BaseException):
 
 
 class Future(Generic[T]):
-    """Implements :class:`ringway.waits.Future`."""
+    """Implements :class:`ringway.core.waits.Future`."""
 
     def __init__(self, call_soon: CallSoon) -> None:
         self._call_soon = call_soon

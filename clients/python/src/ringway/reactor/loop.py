@@ -54,7 +54,7 @@ class _Call:
 
 
 class Reactor:
-    """Implements :class:`ringway.waits.Loop`. Other threads may only call :meth:`tell`."""
+    """Implements :class:`ringway.core.waits.Loop`. Other threads may only call :meth:`tell`."""
 
     def __init__(self) -> None:
         self.told: deque[Callable[[], object]] = deque()

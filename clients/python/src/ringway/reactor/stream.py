@@ -16,7 +16,7 @@ READ_BYTES = 65_536
 
 
 class Stream:
-    """Implements :class:`ringway.waits.Transport`, and calls the methods of an asyncio protocol.
+    """Implements :class:`ringway.core.waits.Transport`, and calls an asyncio protocol.
 
     The protocol is paused while there is unsent data, so that is at most one of its writes.
     """

@@ -6,7 +6,7 @@ with ringway.testing.Pool():
 assert thumbnail(ringway.testing.job(b"cat")) == b"CAT"
 """
 
-from ringway.tasks import running
+from ringway.tasks.app import running
 from ringway.testing.jobs import job
 from ringway.testing.pool import Pool, Put
 

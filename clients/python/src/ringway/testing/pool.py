@@ -14,9 +14,8 @@ from functools import partial
 from math import inf
 from typing import Any, NoReturn
 
-from ringway import commits, hooks, tasks
 from ringway.blocking import JobHandle
-from ringway.core import arguments
+from ringway.core import arguments, commits
 from ringway.core.arguments import Label, Seconds
 from ringway.core.calls import read_call, read_result
 from ringway.core.control import JobDetails, read_job
@@ -26,12 +25,14 @@ from ringway.core.options import Options, values_of
 from ringway.core.parts import Part
 from ringway.core.records import MESSAGE_BYTES_MAX, Record
 from ringway.errors import DeadlineExceeded, Fate, RingwayError, TooLarge
-from ringway.putting import NewJob
-from ringway.tasks import Tasks
+from ringway.tasks import substitutes
+from ringway.tasks.app import Tasks
+from ringway.tasks.putting import NewJob
 from ringway.testing.jobs import job
 from ringway.testing.queue import FINISHED, Entry, Queue
 from ringway.testing.threads import Interrupts, at_once, in_thread, outside_of_loop, serving_queries
 from ringway.testing.transactions import Commits, committing
+from ringway.worker import hooks
 from ringway.worker.answers import inner, result_bytes, summary
 from ringway.worker.databases import DJANGO
 
@@ -90,7 +91,7 @@ class Pool:
         self._awaited_attempts = 0
 
     def __enter__(self) -> Pool:
-        tasks.substitutes.append(self._substitute)
+        substitutes.append(self._substitute)
         commits.stand_ins.append(self._commits.note)
         return self
 
@@ -99,7 +100,7 @@ class Pool:
             self._commits.catch_up()
         finally:
             commits.stand_ins.remove(self._commits.note)
-            tasks.substitutes.remove(self._substitute)
+            substitutes.remove(self._substitute)
             if self._loop:
                 self._loop.close()
                 self._loop = None

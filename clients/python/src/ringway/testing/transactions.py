@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from ringway.commits import LatePut, is_only_in_test
+from ringway.core.commits import LatePut, is_only_in_test
 from ringway.testing.threads import outside_of_loop
 from ringway.worker.databases import DJANGO
 

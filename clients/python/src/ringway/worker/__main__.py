@@ -40,7 +40,7 @@ def import_afresh(pool: socket.socket, program: Program) -> Worker:
     signals.protect()
     limits = program.task_limits and f',"task_attempts":{program.task_limits}'
     pool.sendall(f'{{"ready":true{limits}}}\n'.encode())
-    return Worker(pool, handle, program.pool_is_current, program.queue)
+    return Worker(pool, handle, program.queue)
 
 
 def import_once(pool: socket.socket, program: Program) -> Worker | None:
@@ -58,22 +58,19 @@ def import_once(pool: socket.socket, program: Program) -> Worker | None:
     databases.disconnect()
     if found := ", ".join(hazards.find(descriptors) + handlers):
         why = answers.printable(f"the import of {program.module} leaves {found}")
-        if program.pool_is_current:
-            pool.sendall(f"fresh\n{why}".encode()[:PACKET_BYTES])
-            return None
-        streams.log(f"{why}, which forked workers cannot share: use --fresh\n")
+        pool.sendall(f"fresh\n{why}".encode()[:PACKET_BYTES])
+        return None
     flags = getattr(getattr(handle, "__code__", None), "co_flags", 0)
     if "asyncio" in sys.modules or flags & COROUTINE:
         importlib.import_module("ringway.worker.loop")  # once, and not in each worker
     inherited.prepare(descriptors)
-    files = [] if program.pool_is_current else program.files()
-    lines = filter(None, ["ready", program.task_limits, *files])
+    lines = filter(None, ["ready", program.task_limits])
     pool.sendall(os.fsencode("\n".join(lines))[:PACKET_BYTES])
     jobs = template.fork_workers(pool)
     if jobs is None:
         return None
     inherited.separate()
-    return Worker(jobs, handle, program.pool_is_current, program.queue)
+    return Worker(jobs, handle, program.queue)
 
 
 def main() -> None:

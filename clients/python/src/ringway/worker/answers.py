@@ -20,7 +20,7 @@ ANY_DELIVERIES = 0xFFFF_FFFF
 PACKAGE = os.path.dirname(os.path.dirname(__file__))
 OWN_FRAMES = (
     *(os.path.join(PACKAGE, folder, "") for folder in ("worker", "pool", "django")),
-    *(os.path.join(PACKAGE, file) for file in ("tasks.py", "hooks.py")),
+    os.path.join(PACKAGE, "tasks", "app.py"),
     "<frozen importlib",
 )
 CALLING_FRAMES = tuple(

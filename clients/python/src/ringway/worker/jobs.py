@@ -44,12 +44,10 @@ class Worker:
         self,
         jobs: socket.socket,
         handle: Function,
-        pool_is_current: bool,
         queue: str | None = None,
     ) -> None:
         self._jobs = jobs
         self._handle = handle
-        self._pool_is_current = pool_is_current
         self._queue = queue
         """The name of the queue. A pool that gives none cannot postpone jobs."""
         self._held = held.HeldFile(nameless_file())
@@ -146,7 +144,7 @@ class Worker:
                     raise SystemExit(1) from None
                 raise
             answer = answers.failure(error, job.retry_delay, **more)
-            if self._pool_is_current and signals.has_interrupted(error):
+            if signals.has_interrupted(error):
                 answer += ',"interrupted":true'
         if self._is_child:  # of os.fork(), which has returned from the function as well
             raise SystemExit
@@ -184,9 +182,6 @@ class Worker:
         return number == self._cancelled
 
     def _progress(self, number: int, message: bytes | str) -> None:
-        if not self._pool_is_current:
-            text = message if isinstance(message, str) else str(message, "utf-8", "replace")
-            message = answers.printable(text)
         line = f'{{"job":{number},{answers.data("progress", message)}}}\n'.encode()
         with self._sending:
             if number != self._current:  # its caller has the result

@@ -36,7 +36,9 @@ def apps_behind(handle: object, queue: str | None) -> list[Any]:
     """The sets of tasks that the function of a pool runs, which may be a wrapper around them."""
     if hasattr(type(handle), "task_attempts"):
         return [handle]
-    return [it for it in getattr(sys.modules.get("ringway.tasks"), "apps", ()) if it.name == queue]
+    return [
+        it for it in getattr(sys.modules.get("ringway.tasks.app"), "apps", ()) if it.name == queue
+    ]
 
 
 def handlers_of(apps: list[Any]) -> dict[str, str]:
@@ -52,11 +54,9 @@ class Program:
         self._target = target
         self.module, _, self._function = target.partition(":")
         self._list = os.environ.pop(LIST_VARIABLE, None)
-        self.pool_is_current = self._list is not None
-        """Older pools can neither change to fresh workers nor read progress that is no text."""
         self.queue = os.environ.pop(QUEUE_VARIABLE, None)
         self.task_limits = ""
-        """The attempts of each task that has a limit, as JSON; empty for an older pool."""
+        """The attempts of each task that has a limit, as JSON."""
         self._listed: set[bytes] = set()
         self._list_offset = 0
         self._folder = self._named_folder = os.getcwd()
@@ -88,7 +88,7 @@ class Program:
         limits = {name: it for app in own for name, it in app.task_attempts().items()}
         if (size := len(json.dumps(limits, separators=(",", ":")))) > LIMITS_BYTES_MAX:
             raise SystemExit(f"{len(limits)} tasks have retries, which is too many for one pool")
-        # An earlier pool ignores these entries. Tasks without a handler are left out first.
+        # Tasks without a handler are left out first.
         for task, handler in sorted(handlers_of(own).items(), key=lambda it: not it[1]):
             entry = {f"on_failure\t{task}\t{handler}": 0}
             if (size := size + len(json.dumps(entry))) <= LIMITS_BYTES_MAX:

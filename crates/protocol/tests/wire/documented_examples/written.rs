@@ -97,8 +97,10 @@ pub fn requests(records: Records<'_>) -> Blocks {
 
 pub fn replies(records: Records<'_>) -> Blocks {
     let queue = queue();
+    let mut server = ringway_protocol::greeting::ServerId::default();
+    (server.start, server.program) = (7, "0.2.0".into());
     let welcome = Welcome {
-        version: 1,
+        version: 6,
         shard: 1,
         frame_bytes_max: limits::FRAME_BYTES_MAX as u32,
         payload_bytes_max: limits::PAYLOAD_BYTES_MAX as u32,
@@ -106,8 +108,10 @@ pub fn replies(records: Records<'_>) -> Blocks {
         requests_in_flight_max: 1024,
         wait_bytes_max: 8 << 20,
         heartbeat_ms: 15_000,
-        shards: vec!["127.0.0.1:7312".to_owned(), "127.0.0.1:7313".to_owned()],
+        shards: 2,
         partitions: vec![0, 1],
+        server,
+        ..Welcome::default()
     };
     let framed = |kind, id, body: &dyn Fn(&mut Vec<u8>)| {
         written(|out| frame::write(out, Header::reply(kind, Code::Ok, 0, id), body))

@@ -83,7 +83,7 @@ impl Store {
         let queue = self.catalog.at_mut(slot);
         let is_other = queue.known_jobs().is_some_and(|jobs| jobs.group != group);
         let one = queue.message(&self.segments, sequence);
-        let Some(one) = one.filter(|_| is_other && self.segments.changes.allow_owners()) else {
+        let Some(one) = one.filter(|_| is_other) else {
             return;
         };
         let (name, changes) =
@@ -110,7 +110,7 @@ impl Store {
         let (queue, changes) = (self.catalog.at(slot), &self.segments.changes);
         let letters =
             self.dead_letter_queue(queue).filter(|it| it.has_headers && !queue.has_no_jobs());
-        let Some(letters) = letters.filter(|_| !changes.follows && changes.allow_owners()) else {
+        let Some(letters) = letters.filter(|_| !changes.follows) else {
             return;
         };
         let ones = letters.messages_from(&self.segments, from).take(REVIEWED_PER_CALL_MAX);
@@ -199,9 +199,7 @@ impl Store {
     pub(crate) fn keep_letter(&mut self, slot: u32, id: u128, now: Now) {
         let queue = self.catalog.at(slot);
         let dead = jobs_of(queue).find(id).filter(|it| jobs_of(queue)[*it].state == State::Dead);
-        if let Some(job) = dead.filter(|it| self.has_letter(queue, *it, now))
-            && self.segments.changes.allow_owners()
-        {
+        if let Some(job) = dead.filter(|it| self.has_letter(queue, *it, now)) {
             let group = queue.groups.at(jobs_of(queue).group).name().to_owned();
             self.catalog.at_mut(slot).jobs().set_aside(job, &group, &mut self.segments.changes);
         }
@@ -226,8 +224,7 @@ impl Store {
     pub(crate) fn note_letters_moved(&mut self, moved: &Settle<'_>) {
         let Ok(base) = self.base_of(moved.queue) else { return };
         let Some(lease) = self.leases.slot(moved.lease) else { return };
-        let jobs = self.catalog.at_mut(base.slot() as u32).jobs_in(None);
-        let Some(jobs) = jobs.filter(|_| self.segments.changes.allow_owners()) else { return };
+        let Some(jobs) = self.catalog.at_mut(base.slot() as u32).jobs_in(None) else { return };
         let (lease, mut pieces) = (&self.leases[lease], Vec::new());
         for range in moved.ranges.iter().filter(|it| lease.has_unsettled(it.first, it.count)) {
             lease.pieces_of(&self.segments, &[(range.first, range.count)], &mut pieces);

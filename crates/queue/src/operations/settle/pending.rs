@@ -33,7 +33,7 @@ impl Store {
     /// Those with keys must not pass earlier ones.
     pub(super) fn pending_at_once(&mut self, holder: GroupSlot, piece: &Piece) -> u32 {
         let group = self.catalog.at(holder.slot).groups.at(holder.group);
-        let count = if self.segments.changes.lacks_room(holder.slot) {
+        if self.segments.changes.lacks_room(holder.slot) {
             piece.count
         } else if group.delayed.as_deref().is_some_and(|it| it.has_pending()) {
             let segment = &self.segments[piece.segment];
@@ -41,14 +41,13 @@ impl Store {
             keys.iter().take_while(|key| **key != NO_KEY).count() as u32
         } else {
             0
-        };
-        if count > 0 && self.segments.changes.allow_owners() { count } else { 0 }
+        }
     }
 
     /// Returns true if expired jobs of a queue end in time although their letters have no room.
     /// Other messages with their own time to live keep their places until a take reaches them.
     pub(crate) fn expires_without_room(&self, slot: u32) -> bool {
-        self.catalog.at(slot).known_jobs().is_some() && self.segments.changes.allow_owners()
+        self.catalog.at(slot).known_jobs().is_some()
     }
 
     /// Makes the letters of messages pending, each after its caller has been told.
@@ -96,14 +95,6 @@ impl Store {
         claimed: bool,
         now: Now,
     ) {
-        let later_ns = deadline_ns(now.ns, REFUSED_MS);
-        if !self.segments.changes.allow_owners() {
-            // An earlier version may lead later, which would wait for the time that never comes.
-            return match reason {
-                Reason::Expired => self.keep_back(holder, piece, claimed, later_ns),
-                _ => self.delay_dead_letter(holder, piece, reason, later_ns),
-            };
-        }
         let (queue, mut rest) = (self.catalog.at_mut(holder.slot), piece);
         queue.free_keys(&self.segments, holder.group, &piece, claimed);
         if reason == Reason::Expired {

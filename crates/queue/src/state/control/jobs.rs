@@ -387,7 +387,7 @@ impl Jobs {
             self.announce(outcome, Label::of(message), is_moving);
         }
         let has_letter = state == State::Dead;
-        if self.track_ms > 0 || has_letter && changes.allow_owners() {
+        if self.track_ms > 0 || has_letter {
             self.keep(slot, outcome);
             self.set_label(slot, Label::of(message));
             if changes.are_recorded() {
@@ -496,9 +496,7 @@ impl Jobs {
         if !jobs.is_empty() {
             let (count, ended) = (jobs.len() as u32, changes::List::Values(jobs));
             changes.record_often(queue, || Change::JobsEnded { queue, jobs: ended });
-            if changes.allow_owners() {
-                changes.record_often(queue, || Change::JobsLabelled { queue, count, labels });
-            }
+            changes.record_often(queue, || Change::JobsLabelled { queue, count, labels });
             jobs.clear();
             labels.clear();
         }
@@ -519,12 +517,8 @@ impl Jobs {
         bytes: &[u8],
         changes: &mut Changes,
     ) {
-        if !changes.has_old_readers() {
-            self.change(
-                Change::JobNoted { queue: self.queue, id, what, attempt, at_ms, bytes },
-                changes,
-            );
-        }
+        let change = Change::JobNoted { queue: self.queue, id, what, attempt, at_ms, bytes };
+        self.change(change, changes);
     }
 
     fn change(&mut self, change: Change<'_>, changes: &mut Changes) {
@@ -554,8 +548,7 @@ impl Jobs {
     pub fn forget_old(&mut self, mut most: usize, wall_ms: u64, changes: &mut Changes) {
         self.correct_times(wall_ms);
         let is_old = |it: &Self| it[it.finished.first].ended_ms + it.track_ms <= wall_ms;
-        let keeps = changes.allow_owners();
-        let stays = |it: &Self| keeps && it[it.finished.first].state == State::Dead;
+        let stays = |it: &Self| it[it.finished.first].state == State::Dead;
         while most > 0 && !self.finished.is_empty() && is_old(self) {
             if stays(self) {
                 self.mark(self[self.finished.first].id, noted::KEPT, changes);

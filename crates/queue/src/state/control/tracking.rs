@@ -143,7 +143,7 @@ impl Queue {
         (reason, error): (Reason, Option<&LastError>),
         letter: Letter,
     ) {
-        if self.known_jobs().is_some() && segments.changes.allow_owners() {
+        if self.known_jobs().is_some() {
             self.note_letter(segments, group, one, error, letter);
         }
         if reason == Reason::Expired && !self.groups.at(group).is_pending(one.sequence) {

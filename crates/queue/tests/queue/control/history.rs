@@ -89,11 +89,10 @@ fn a_finished_instance_needs_less_than_100_bytes_until_it_is_forgotten() {
 }
 
 #[test]
-fn instances_are_packed_when_all_hosts_can_read_that_and_the_log_has_room() {
+fn instances_are_packed_when_the_log_has_room() {
     let (mut shop, journal) = (Shop::of_workflow(true), Rc::<Journal>::default());
     shop.stage.store.share_journal(journal.clone());
-    for (format, room, is_packed) in [(12, 1 << 20, false), (13, 0, false), (13, 1 << 20, true)] {
-        journal.set_format(format);
+    for (room, is_packed) in [(0, false), (1 << 20, true)] {
         journal.set_room([room; 2]);
         shop.run_instance("1");
         let mut runs = 0;

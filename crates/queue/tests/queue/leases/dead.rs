@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use ringway_protocol::request::{DEAD_LETTER, GroupFlags, Start};
 use ringway_protocol::{Attribute, GroupId, QueueOptions};
-use ringway_queue::journal::{Journal, OWNERS_FORMAT};
+use ringway_queue::journal::Journal;
 
 use super::stage::{START_MS, Stage};
 
@@ -198,20 +198,17 @@ fn a_message_that_is_rejected_in_a_dead_letter_queue_returns_to_it() {
 }
 
 #[test]
-fn a_letter_follows_soon_after_a_full_disk_also_during_an_upgrade() {
-    for format in [OWNERS_FORMAT - 1, OWNERS_FORMAT] {
-        let (mut stage, journal) = (Stage::durable(), Rc::new(Journal::default()));
-        journal.set_format(format.into());
-        stage.store.share_journal(journal.clone());
-        stage.store.record_changes();
-        let queue = stage.declare("q", QueueOptions::default());
-        stage.put(queue, &["a"]);
-        let (lease, _) = stage.take(queue, 1);
-        journal.set_room([0; 2]);
-        stage.nack_with(queue, lease, &[(0, 1)], DEAD_LETTER);
-        assert_eq!(stage.figure(queue, "dead_lettered"), 0);
-        journal.set_room([1 << 20; 2]);
-        stage.advance(500);
-        assert_eq!(stage.figure(queue, "dead_lettered"), 1, "format {format}");
-    }
+fn a_letter_follows_soon_after_a_full_disk() {
+    let (mut stage, journal) = (Stage::durable(), Rc::new(Journal::default()));
+    stage.store.share_journal(journal.clone());
+    stage.store.record_changes();
+    let queue = stage.declare("q", QueueOptions::default());
+    stage.put(queue, &["a"]);
+    let (lease, _) = stage.take(queue, 1);
+    journal.set_room([0; 2]);
+    stage.nack_with(queue, lease, &[(0, 1)], DEAD_LETTER);
+    assert_eq!(stage.figure(queue, "dead_lettered"), 0);
+    journal.set_room([1 << 20; 2]);
+    stage.advance(500);
+    assert_eq!(stage.figure(queue, "dead_lettered"), 1);
 }

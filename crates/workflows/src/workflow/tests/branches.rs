@@ -142,8 +142,6 @@ fn a_step_gives_its_message_a_priority_a_time_limit_and_headers() {
     assert_eq!(attributes, [(5, Some("2000")), (0, Some("60000")), (0, None)]);
     let headers = ["ringway-on-failure", "ringway-attempts", "x"].map(|it| header(&jobs[0], it));
     assert_eq!(headers, ["alarm", "3", "y"].map(Some));
-    let needs_format = |text| Definition::parse(text).expect("valid").needs_format_13;
-    assert_eq!([definition, SAGA, APPROVAL, ORDER].map(needs_format), [true, true, true, false]);
 }
 
 const GRAPH: &str = "[a]\nqueue = 'q'\n\

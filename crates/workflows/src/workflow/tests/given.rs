@@ -136,16 +136,11 @@ fn an_instance_without_its_input_cannot_be_completed() {
 
 #[test]
 fn a_join_gets_long_results_and_its_state_fits_a_frame() {
-    for (items, bytes, sends_blobs) in [(18, 60_000, true), (5, 60_000, true), (2, 60_000, false)] {
+    for (items, bytes) in [(18, 60_000), (5, 60_000)] {
         let mut plane = Plane::new(FAN);
-        plane.workflow.sends_blobs = sends_blobs;
         plane.start("1", "");
         plane.work("q", &format!("{:?}", vec![0; items]));
         (0..items).for_each(|_| plane.work("item", &"\"".repeat(bytes)));
-        if !sends_blobs {
-            assert!(plane.show("1").stuck.expect("it has failed").contains("upgrade all hosts"));
-            continue;
-        }
         assert_eq!(plane.jobs[0].payload.len(), items * (2 * bytes + 3) + 1);
         plane.work("join", "all");
         let state = plane.show("1");

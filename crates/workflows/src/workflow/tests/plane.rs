@@ -36,7 +36,6 @@ pub struct Plane {
 impl Plane {
     pub fn new(definition: &str) -> Self {
         let mut plane = Self { now: Now { ms: 1_000, wall_ms: 1_000_000 }, ..Self::default() };
-        (plane.workflow.sends_blobs, plane.follower.sends_blobs) = (true, true);
         plane.ask(Ask::Define(definition.into())).expect("a valid definition");
         plane
     }

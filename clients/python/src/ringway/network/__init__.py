@@ -1,0 +1,1 @@
+"""The connections of a client. Both clients use them through the engine."""

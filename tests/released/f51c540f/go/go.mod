@@ -1,7 +1,0 @@
-module released
-
-go 1.23
-
-require ringway v0.0.0
-
-replace ringway => ../../../../clients/go
