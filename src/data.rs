@@ -402,7 +402,7 @@ fn copy(directory: &Path, target: &Path) -> Result<Report, Failure> {
         looks.next().map(|_| thread::sleep(CUT_LOOK)).is_some()
     };
     let copied = match split_of(directory) {
-        Some(split) => backup::back_up((directory, &split), target, wait),
+        Some(split) => backup::back_up(directory, &split, target, wait),
         None => open(directory)?.copy_to(target),
     };
     copied.map_err(|error| {

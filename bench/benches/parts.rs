@@ -28,7 +28,8 @@ const QUEUES: [(u32, usize); 4] = [(1, 0), (1, 100_000), (BATCH, 0), (BATCH, 1_0
 /// Times a call that does something with so many messages.
 fn measure<T>(
     criterion: &mut Criterion,
-    (group, name): (&str, &str),
+    group: &str,
+    name: &str,
     messages: u32,
     mut call: impl FnMut() -> T,
 ) {
@@ -42,9 +43,9 @@ fn measure<T>(
 fn protocol(criterion: &mut Criterion) {
     for messages in [1, BATCH] {
         let (frame, name) = (put(messages), format!("put/{messages}"));
-        measure(criterion, ("protocol: decode", &name), messages, || black_box(decode(&frame)));
+        measure(criterion, "protocol: decode", &name, messages, || black_box(decode(&frame)));
         let (request, mut bytes) = (decode(&frame), Vec::new());
-        measure(criterion, ("protocol: encode", &name), messages, || {
+        measure(criterion, "protocol: encode", &name, messages, || {
             bytes.clear();
             black_box(&request).encode(0, 1, black_box(&mut bytes));
         });
@@ -56,7 +57,7 @@ fn queues(criterion: &mut Criterion) {
         let requests = Requests::new(batch, Work::Plain);
         let mut subject = Subject::new(&requests, backlog);
         let name = format!("batches of {batch}/backlog {backlog}");
-        measure(criterion, ("queue: put, take and ack", &name), batch, || subject.operation());
+        measure(criterion, "queue: put, take and ack", &name, batch, || subject.operation());
     }
 }
 
@@ -66,21 +67,16 @@ fn handoffs(criterion: &mut Criterion) {
     let Ok(Split::Frame(frame)) = split(&bytes, FRAME_BYTES_MAX) else { panic!("a whole frame") };
     let (mut shards, peer) = (Handoffs::<()>::connect(2), (1, Identity::LANE, Promise::default()));
     for requests in [1, 64] {
-        measure(
-            criterion,
-            ("rings: handoff", &format!("requests/{requests}")),
-            2 * requests,
-            || {
-                for (from, to) in [(0, 1), (1, 0)] {
-                    (0..requests).for_each(|_| shards[from].ask(to, peer, (frame, None), &stats));
-                    shards[from].flush(&journal, &stats, |_| ());
-                    let Some(Handoff::Requests(batch)) = shards[to].next_arrival(from) else {
-                        panic!("the batch arrives");
-                    };
-                    shards[to].keep(from, black_box(batch));
-                }
-            },
-        );
+        measure(criterion, "rings: handoff", &format!("requests/{requests}"), 2 * requests, || {
+            for (from, to) in [(0, 1), (1, 0)] {
+                (0..requests).for_each(|_| shards[from].ask(to, peer, (frame, None), &stats));
+                shards[from].flush(&journal, &stats, |_| ());
+                let Some(Handoff::Requests(batch)) = shards[to].next_arrival(from) else {
+                    panic!("the batch arrives");
+                };
+                shards[to].keep(from, black_box(batch));
+            }
+        });
     }
 }
 
@@ -99,7 +95,7 @@ fn rings(criterion: &mut Criterion) {
             reply.push(item).expect("one item is under way");
         }
     });
-    measure(criterion, ("rings: two CPUs", "round trip"), 1, move || {
+    measure(criterion, "rings: two CPUs", "round trip", 1, move || {
         send.push(Handoff::Gone(1)).expect("one item is under way");
         next(&mut replies).expect("the other thread answers")
     });

@@ -194,8 +194,10 @@ impl Shared {
 impl Sessions {
     /// Creates the state of a shard without a gateway. `stats` contains the counters of all shards.
     pub fn new(
-        (shard, connections_max): (usize, usize),
-        (partitions, headroom): (Partitions, Arc<Headroom>),
+        shard: usize,
+        connections_max: usize,
+        partitions: Partitions,
+        headroom: Arc<Headroom>,
         (gate, stats): (Rc<Gate>, Arc<[ShardStats]>),
         executor: &Handle,
     ) -> Self {

@@ -407,8 +407,11 @@ impl Starting {
                 config: config::shard_config(
                     config,
                     shard,
-                    (listeners.len(), self.plane.gateway_ports),
-                    (self.reception.clone(), self.quotas.clone(), self.budget.clone()),
+                    listeners.len(),
+                    self.plane.gateway_ports,
+                    self.reception.clone(),
+                    self.quotas.clone(),
+                    self.budget.clone(),
                 ),
                 linux: fit.world.clone(),
                 handoffs,

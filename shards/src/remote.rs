@@ -105,7 +105,8 @@ impl Ends {
 pub(crate) fn connect(
     hosts: &Hosts,
     partitions: Partitions,
-    (doorbells, users): (&[Arc<Doorbell>], &Arc<Mutex<Registry>>),
+    doorbells: &[Arc<Doorbell>],
+    users: &Arc<Mutex<Registry>>,
 ) -> (Vec<Place<LinuxSocket>>, Vec<Remote>) {
     let counts = &hosts.shards;
     let shards_of = |host| counts[..host].iter().sum()..counts[..=host].iter().sum();
@@ -128,7 +129,7 @@ pub(crate) fn connect(
         let ends = Ends { local, remote, partitions, stats: stats.clone(), users: users.clone() };
         let (used, spare) = RingBuffer::new(REMOTE_SLOTS);
         let outlet = Outlet::new(ends.clone(), sent, used);
-        let inlet = Inlet::new(ends, (arriving, doorbells.to_vec()), spare);
+        let inlet = Inlet::new(ends, arriving, doorbells.to_vec(), spare);
         remotes.push(Remote { host, outlet, inlet });
     }
     let place = |handoffs| Place { partitions, handoffs, stats: stats.clone() };
@@ -316,7 +317,8 @@ pub struct Inlet {
 impl Inlet {
     fn new(
         ends: Ends,
-        (rings, doorbells): (Rings, Vec<Arc<Doorbell>>),
+        rings: Rings,
+        doorbells: Vec<Arc<Doorbell>>,
         spare: Consumer<Vec<u8>>,
     ) -> Self {
         Self { ends, rings, doorbells, spare, names: HashMap::new(), waiting: None }

@@ -210,8 +210,10 @@ impl<W: World> Shard<W> {
         let gate = Rc::new(Gate::new(token, users.clone(), audit.clone()));
         let shared = (gate.clone(), stats.clone());
         let sessions = Sessions::new(
-            (config.shard, config.connections_max),
-            (config.partitions, config.budget.headroom().clone()),
+            config.shard,
+            config.connections_max,
+            config.partitions,
+            config.budget.headroom().clone(),
             shared,
             executor.handle(),
         );

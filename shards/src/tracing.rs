@@ -133,8 +133,10 @@ impl Traces {
     #[cold]
     pub fn note_put(
         &mut self,
-        (queue, name): (QueueId, &str),
-        (records, stored): (Records<'_>, &Stored),
+        queue: QueueId,
+        name: &str,
+        records: Records<'_>,
+        stored: &Stored,
         now: Now,
     ) {
         let now_ns = self.wall_ns(now);
@@ -144,7 +146,7 @@ impl Traces {
             let value = record.headers().find(|(name, _)| name.eq_ignore_ascii_case(TRACE_PARENT));
             let Some(context) = value.and_then(|(_, value)| Context::read(value)) else { continue };
             let Some(sequence) = stored.new_sequence(index) else { continue };
-            let context = self.report("put", context, (name, sequence), (now_ns, now_ns), None);
+            let context = self.report("put", context, name, sequence, (now_ns, now_ns), None);
             let waiting = Waiting { context, since_ns: now_ns, lease: LeaseId::NONE };
             self.waiting.insert((queue, sequence), waiting);
             self.order.push_back((queue, sequence));
@@ -166,7 +168,8 @@ impl Traces {
     #[inline]
     pub fn note_delivery(
         &mut self,
-        (queue, name): (QueueId, impl FnOnce() -> String),
+        queue: QueueId,
+        name: impl FnOnce() -> String,
         taken: &Taken,
         now: Now,
     ) {
@@ -185,13 +188,14 @@ impl Traces {
         }
         if !found.is_empty() {
             let now_ns = self.wall_ns(now);
-            self.deliver((queue, &name()), taken.lease, found, now_ns);
+            self.deliver(queue, &name(), taken.lease, found, now_ns);
         }
     }
 
     fn deliver(
         &mut self,
-        (queue, name): (QueueId, &str),
+        queue: QueueId,
+        name: &str,
         lease: LeaseId,
         found: Vec<(u32, u64, Waiting)>,
         now_ns: u64,
@@ -200,10 +204,10 @@ impl Traces {
             for lost in self.take_leased(earlier, |message| message.sequence == sequence) {
                 let why = Some("the lease has ended without an answer");
                 let time = (lost.since_ns, now_ns);
-                self.report("process", lost.context, (name, sequence), time, why);
+                self.report("process", lost.context, name, sequence, time, why);
                 since_ns = now_ns;
             }
-            let waited = self.report("wait", context, (name, sequence), (since_ns, now_ns), None);
+            let waited = self.report("wait", context, name, sequence, (since_ns, now_ns), None);
             if lease == LeaseId::NONE {
                 self.waiting.remove(&(queue, sequence));
                 continue;
@@ -223,7 +227,8 @@ impl Traces {
         &mut self,
         queue: impl FnOnce() -> (String, bool),
         settle: &Settle<'_>,
-        (is_done, now): (bool, Now),
+        is_done: bool,
+        now: Now,
     ) {
         if self.leased.is_empty() || !self.leased.contains_key(&settle.lease) {
             return;
@@ -237,7 +242,7 @@ impl Traces {
         for message in self.take_leased(settle.lease, is_meant) {
             let Leased { sequence, context, since_ns, .. } = message;
             let failure = (!is_done).then_some("given back");
-            self.report("process", context, (&name, sequence), (since_ns, now_ns), failure);
+            self.report("process", context, &name, sequence, (since_ns, now_ns), failure);
             let key = (settle.queue, sequence);
             if is_done && !is_shared {
                 self.waiting.remove(&key);
@@ -262,7 +267,8 @@ impl Traces {
         &mut self,
         name: &'static str,
         Context { trace, parent }: Context,
-        (queue, sequence): (&str, u64),
+        queue: &str,
+        sequence: u64,
         (start_ns, end_ns): (u64, u64),
         failure: Option<&'static str>,
     ) -> Context {

@@ -27,7 +27,7 @@ pub fn check(directory: &Path, shards: usize) -> Finding {
         return check_new(directory, shards);
     }
     match count(directory) {
-        Ok((partitions, is_of_cluster)) => judge(directory, (partitions, is_of_cluster), shards),
+        Ok((partitions, is_of_cluster)) => judge(directory, partitions, is_of_cluster, shards),
         Err(error) => {
             let remedy = "give --data the directory of a server, as a user who may read it";
             finding(CHECK, error, "a data directory", false, remedy)
@@ -60,7 +60,7 @@ fn count(directory: &Path) -> Result<(usize, bool), StorageError> {
     Ok(roster_in(directory)?.map_or((own.into(), false), |it| (it.partitions as usize, true)))
 }
 
-fn judge(directory: &Path, (partitions, is_of_cluster): (usize, bool), shards: usize) -> Finding {
+fn judge(directory: &Path, partitions: usize, is_of_cluster: bool, shards: usize) -> Finding {
     let percent = excess_percent(partitions, shards);
     let found =
         format!("{partitions} on {shards} shards: the busiest has {percent} % more than the mean");
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     fn remedy(partitions: usize, is_of_cluster: bool, shards: usize) -> String {
-        judge(Path::new("/data"), (partitions, is_of_cluster), shards).remedy
+        judge(Path::new("/data"), partitions, is_of_cluster, shards).remedy
     }
 
     #[test]

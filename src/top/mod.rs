@@ -79,7 +79,7 @@ fn show(arguments: TopArguments) -> Outcome {
     let (wanted, every) =
         (Survey { prefix: arguments.prefix, ..Survey::default() }, arguments.every.0);
     if arguments.once {
-        return print_once(&runtime, &client, &wanted, (every, arguments.json));
+        return print_once(&runtime, &client, &wanted, every, arguments.json);
     }
     if !std::io::stdout().is_terminal() {
         return Err(Failure::usage("this is no terminal", "add --once to print everything once"));
@@ -87,13 +87,14 @@ fn show(arguments: TopArguments) -> Outcome {
     let mut hidden = Hidden::default();
     let first = runtime.block_on(Reading::take(&client, &wanted, &mut hidden)).map_err(failure)?;
     let (choice, wanted) = watch::channel(wanted);
-    screen::run(first, &read_on((runtime, client), wanted, hidden, every), &choice)
+    screen::run(first, &read_on(runtime, client, wanted, hidden, every), &choice)
         .map_err(|error| Failure::failed(format!("the terminal has failed: {error}"), "try again"))
 }
 
 /// Reads again and again in a thread of its own, until the receiver is gone.
 fn read_on(
-    (runtime, client): (Runtime, Client),
+    runtime: Runtime,
+    client: Client,
     wanted: watch::Receiver<Survey>,
     mut hidden: Hidden,
     every: Duration,
@@ -119,7 +120,8 @@ fn print_once(
     runtime: &Runtime,
     client: &Client,
     wanted: &Survey,
-    (every, as_json): (Duration, bool),
+    every: Duration,
+    as_json: bool,
 ) -> Outcome {
     let (before, now) = runtime
         .block_on(async {

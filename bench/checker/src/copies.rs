@@ -52,7 +52,8 @@ impl Checker {
     pub(super) fn delivered(
         &mut self,
         source: Source,
-        (asked_ns, seen_ns): (u64, u64),
+        asked_ns: u64,
+        seen_ns: u64,
         delivery: &Delivered,
     ) {
         let Source { connection, queue, group, for_good, push, .. } = source;
@@ -112,7 +113,7 @@ impl Checker {
     /// Records that a take may have waited at all parts of a spread queue. Its reply contains the
     /// messages of one part. Messages that other parts had for it went back to their queue: those
     /// deliveries do not count, and the messages are delivered before all others.
-    pub(super) fn waited_at_parts(&mut self, (queue, group): (u64, u32), during: (u64, u64)) {
+    pub(super) fn waited_at_parts(&mut self, queue: u64, group: u32, during: (u64, u64)) {
         let queue = self.queue(queue);
         if queue.facts.is_spread() {
             let parts = u64::from(queue.facts.spread);

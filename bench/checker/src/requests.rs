@@ -30,7 +30,7 @@ impl Checker {
             }
             Ask::Subscribe(push) => {
                 self.queue(push.queue).waited_for.insert(push.group);
-                place = self.subscribe_asked((connection, order), at_ns, *push);
+                place = self.subscribe_asked(connection, order, at_ns, *push);
             }
             Ask::Take { queue, group, waits: true, .. } => {
                 self.queue(*queue).waited_for.insert(*group);
@@ -58,7 +58,7 @@ impl Checker {
             Ask::Group { queue, name, .. } => {
                 self.queue(*queue).asked_for.entry(*name).or_insert(at_ns);
             }
-            _ => self.turned(&ask, |switch, on| switch.asked((connection, order), at_ns, on)),
+            _ => self.turned(&ask, |switch, on| switch.asked(connection, order, at_ns, on)),
         }
         let outstanding = &mut self.connections.entry(connection).or_default().outstanding;
         if outstanding.insert(name, Outstanding { ask, at_ns, order, puts, place }).is_some() {
@@ -132,7 +132,7 @@ impl Checker {
                 }
                 let (group, for_good) = (*group, *for_good);
                 if *waits {
-                    self.waited_at_parts((*queue, group), (*asked_ns, at_ns));
+                    self.waited_at_parts(*queue, group, (*asked_ns, at_ns));
                 }
                 if group != 0 {
                     // The reply to the group's creation may be lost. The group existed by now at
@@ -143,19 +143,19 @@ impl Checker {
                 let (queue, order, waits) = (*queue, *order, *waits);
                 let push = None;
                 let source = Source { connection, queue, group, for_good, push, order, waits };
-                self.delivered(source, (*asked_ns, at_ns), &delivery);
+                self.delivered(source, *asked_ns, at_ns, &delivery);
             }
             (Ask::Subscribe(push), Answer::Delivered(delivery)) => {
                 let Push { queue, group, .. } = *push;
                 let (push, for_good, order, waits) = (Some(*place), false, *order, true);
                 let source = Source { connection, queue, group, for_good, push, order, waits };
-                self.delivered(source, (*asked_ns, at_ns), &delivery);
+                self.delivered(source, *asked_ns, at_ns, &delivery);
             }
             (Ask::Subscribe(_), Answer::Subscribed(name)) => {
                 self.subscriptions[*place].name = Some(name);
             }
             (Ask::Settle(settled, how), Answer::Settled(outcomes)) => {
-                self.settled(settled, (*how, *asked_ns), &outcomes);
+                self.settled(settled, *how, *asked_ns, &outcomes);
             }
             (Ask::Transfer(settled, _), Answer::Transferred(all, stretches)) => {
                 self.put_answered(puts[0], at_ns, stretches);
@@ -237,12 +237,7 @@ impl Checker {
         }
     }
 
-    fn subscribe_asked(
-        &mut self,
-        (connection, order): (u64, u64),
-        asked_ns: u64,
-        push: Push,
-    ) -> usize {
+    fn subscribe_asked(&mut self, connection: u64, order: u64, asked_ns: u64, push: Push) -> usize {
         let place = self.subscriptions.len();
         let Push { queue, messages_max, .. } = push;
         let credits = vec![Credit { messages_max, order, asked_ns, known_ns: Some(asked_ns) }];

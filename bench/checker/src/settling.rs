@@ -8,7 +8,7 @@ use ringway_protocol::QueueId;
 impl Checker {
     /// Returns the deliveries in the given ranges of a lease; none if the history does not contain
     /// the lease.
-    fn named(&self, (queue, lease): (u64, u64), ranges: &[(u32, u32)]) -> Vec<usize> {
+    fn named(&self, queue: u64, lease: u64, ranges: &[(u32, u32)]) -> Vec<usize> {
         let Some(lease) = self.lease_names.get(&(queue, lease)) else { return Vec::new() };
         let messages = &self.leases[*lease].messages;
         let index = |(first, count): &(u32, u32)| {
@@ -19,7 +19,7 @@ impl Checker {
     }
 
     fn all_named(&self, settled: &Settled) -> Vec<usize> {
-        self.named((settled.queue, settled.lease), &settled.ranges)
+        self.named(settled.queue, settled.lease, &settled.ranges)
     }
 
     /// Records a request that settles messages. They may be settled from now on.
@@ -60,7 +60,8 @@ impl Checker {
     pub(super) fn settled(
         &mut self,
         settled: &Settled,
-        (how, asked_ns): (How, u64),
+        how: How,
+        asked_ns: u64,
         outcomes: &[RangeOutcome],
     ) {
         self.settle_refused(settled, how);
@@ -72,7 +73,7 @@ impl Checker {
             }
         };
         let how = if how == How::Ack { Ended::Acked } else { Ended::Nacked };
-        let named = self.named((settled.queue, settled.lease), &ranges);
+        let named = self.named(settled.queue, settled.lease, &ranges);
         self.end(&named, how, asked_ns);
     }
 

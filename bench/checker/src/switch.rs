@@ -37,7 +37,7 @@ struct Turn {
 
 impl Switch {
     /// Records a request to turn it on or off.
-    pub fn asked(&mut self, (connection, order): (u64, u64), asked_ns: u64, on: bool) {
+    pub fn asked(&mut self, connection: u64, order: u64, asked_ns: u64, on: bool) {
         self.turns.push(Turn { order, connection, asked_ns, known_ns: None, on, of: 0 });
     }
 
@@ -119,20 +119,20 @@ mod tests {
         let mut switch = Switch::default();
         let surely_on = |switch: &Switch, from, to| switch.surely(true, 0, of_other(from, to));
         assert!(!surely_on(&switch, 5, 6) && !switch.may_be_on(of_other(5, 6)));
-        switch.asked((1, 1), 10, true);
+        switch.asked(1, 1, 10, true);
         assert!(!surely_on(&switch, 20, 30), "asked, and not known");
         assert!(switch.may_be_on(of_other(20, 30)) && !switch.may_be_on(of_other(5, 9)));
         switch.known(1, 15, 0);
         assert!(surely_on(&switch, 15, 30) && !surely_on(&switch, 14, 30));
-        switch.asked((2, 2), 40, false);
+        switch.asked(2, 2, 40, false);
         assert!(surely_on(&switch, 15, 39) && !surely_on(&switch, 15, 40));
         switch.known(2, 45, 0);
         assert!(switch.surely(false, 0, of_other(45, 90)) && !switch.may_be_on(of_other(45, 90)));
-        switch.asked((1, 3), 50, true);
+        switch.asked(1, 3, 50, true);
         switch.refused(3);
         assert!(!switch.may_be_on(of_other(60, 90)));
-        switch.asked((1, 4), 60, true);
-        switch.asked((2, 5), 61, false);
+        switch.asked(1, 4, 60, true);
+        switch.asked(2, 5, 61, false);
         switch.known(5, 62, 0);
         switch.known(4, 63, 0);
         assert!(!surely_on(&switch, 70, 80), "both were under way at a time");
@@ -142,14 +142,14 @@ mod tests {
     #[test]
     fn a_connection_is_served_in_the_order_of_its_requests() {
         let mut switch = Switch::default();
-        switch.asked((1, 1), 10, false);
-        switch.asked((1, 2), 11, true);
+        switch.asked(1, 1, 10, false);
+        switch.asked(1, 2, 11, true);
         switch.known(1, 30, 0);
         switch.known(2, 31, 0);
         let own = |asked_ns| During { connection: 1, ..of_other(asked_ns, 40) };
         assert!(switch.surely(true, 0, own(12)) && !switch.surely(true, 0, own(11)));
         assert!(!switch.surely(true, 0, of_other(12, 40)));
-        switch.asked((1, 4), 12, false);
+        switch.asked(1, 4, 12, false);
         switch.known(4, 35, 0);
         let third = During { order: Some(3), ..own(11) };
         assert!(switch.surely(true, 0, third) && !switch.surely(true, 0, own(12)));
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn a_name_stands_for_one_thing_after_the_other() {
         let mut switch = Switch::default();
-        switch.asked((1, 1), 10, true);
+        switch.asked(1, 1, 10, true);
         switch.known(1, 15, 7);
         let during = of_other(20, 30);
         assert!(switch.surely(true, 7, during) && !switch.surely(true, 8, during));

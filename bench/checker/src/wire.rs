@@ -68,7 +68,7 @@ fn delivered(delivery: &Delivery<'_>) -> Delivered {
     for run in delivery.runs() {
         for offset in 0..u64::from(run.count) {
             let (sequence, record) = (run.first_sequence + offset, records.next());
-            messages.push(taken((sequence, run.deliveries), record.as_ref()));
+            messages.push(taken(sequence, run.deliveries, record.as_ref()));
         }
     }
     let (lease, lease_ms) = (delivery.lease.0, delivery.lease_ms);
@@ -78,12 +78,12 @@ fn delivered(delivery: &Delivery<'_>) -> Delivered {
 fn shown(page: &BrowsePage<'_>) -> Vec<Taken> {
     let one = |entry: BrowseEntry<'_>| {
         let Standing { sequence, deliveries, .. } = entry.standing;
-        taken((sequence, deliveries), Some(&entry.record))
+        taken(sequence, deliveries, Some(&entry.record))
     };
     page.iter().map(one).collect()
 }
 
-fn taken((sequence, deliveries): (u64, u32), record: Option<&Record<'_>>) -> Taken {
+fn taken(sequence: u64, deliveries: u32, record: Option<&Record<'_>>) -> Taken {
     Taken {
         sequence,
         deliveries,

@@ -117,7 +117,7 @@ impl<'a> Subject<'a> {
         if let Some((traces, _)) = &mut self.traces
             && put.records.tags().meets(Tags::HEADER)
         {
-            traces.note_put((put.queue, "bench"), (put.records, &self.stored), now);
+            traces.note_put(put.queue, "bench", put.records, &self.stored, now);
         }
         if let Some(producer) = &mut put.producer {
             // Only this work has one, and it puts the same batch again and again.
@@ -140,7 +140,7 @@ impl<'a> Subject<'a> {
         }
         let lease = self.taken.lease;
         if let Some((traces, _)) = &mut self.traces {
-            traces.note_delivery((take.queue, || "bench".to_owned()), &self.taken, now);
+            traces.note_delivery(take.queue, || "bench".to_owned(), &self.taken, now);
         }
         self.taken.clear();
         lease
@@ -155,7 +155,7 @@ impl<'a> Subject<'a> {
         let settled = settlement.expect("the queue exists").settled;
         assert!(settled == self.takes[0].messages_max, "the lease is settled whole");
         if let Some((traces, _)) = &mut self.traces {
-            traces.note_settlement(|| ("bench".to_owned(), false), &self.settle, (true, now));
+            traces.note_settlement(|| ("bench".to_owned(), false), &self.settle, true, now);
         }
     }
 

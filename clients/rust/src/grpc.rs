@@ -307,13 +307,14 @@ impl Client {
         longer: Duration,
         call: impl AsyncFn(Channel, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Error> {
-        self.ask_as((kind, Again::of(kind)), request, longer, call).await
+        self.ask_as(kind, Again::of(kind), request, longer, call).await
     }
 
     /// Makes a call whose kind does not say whether it may be repeated.
     async fn ask_as<Q: Clone, A>(
         &self,
-        (kind, again): (Kind, Again),
+        kind: Kind,
+        again: Again,
         request: Q,
         longer: Duration,
         call: impl AsyncFn(Channel, Request<Q>) -> Result<Response<A>, Status>,

@@ -245,7 +245,8 @@ impl Taken {
     /// A delivery from records that did not arrive in a frame.
     #[cfg(feature = "grpc")]
     pub(crate) fn of_records(
-        (lease_ms, dropped): (u32, u32),
+        lease_ms: u32,
+        dropped: u32,
         runs: Vec<Run>,
         records: Vec<u8>,
     ) -> Self {

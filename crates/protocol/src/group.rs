@@ -210,7 +210,8 @@ impl<'a> Groups<'a> {
 /// [`GROUP_COLUMNS`](crate::reply::GROUP_COLUMNS). The name must be a valid one.
 pub fn group_entry(
     out: &mut Vec<u8>,
-    (group, flags): (GroupId, GroupFlags),
+    group: GroupId,
+    flags: GroupFlags,
     name: &str,
     figures: &[u64],
 ) {

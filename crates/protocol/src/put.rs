@@ -67,12 +67,13 @@ impl<'a> Put<'a> {
         {
             return Ok(Self { queue, producer: None, records });
         }
-        Self::decode_further((queue, count), with, reader)
+        Self::decode_further(queue, count, with, reader)
     }
 
     #[inline(never)]
     fn decode_further(
-        (queue, count): (QueueId, u32),
+        queue: QueueId,
+        count: u32,
         with: u32,
         mut reader: Reader<'a>,
     ) -> Result<Self, Rejection> {

@@ -217,7 +217,7 @@ impl<'a> Delivery<'a> {
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let counts = (self.count(), self.dropped);
-        delivery_prefix(out, (self.lease, self.lease_ms), counts, self.runs());
+        delivery_prefix(out, self.lease, self.lease_ms, counts, self.runs());
         out.extend_from_slice(self.records.map_or(&[], |records| records.as_bytes()));
     }
 }
@@ -227,7 +227,8 @@ impl<'a> Delivery<'a> {
 #[inline]
 pub fn delivery_prefix(
     out: &mut Vec<u8>,
-    (lease, lease_ms): (LeaseId, u32),
+    lease: LeaseId,
+    lease_ms: u32,
     (count, dropped): (u32, u32),
     runs: impl ExactSizeIterator<Item = Run>,
 ) {
@@ -241,9 +242,12 @@ pub fn delivery_prefix(
 #[inline]
 pub fn single_delivery(
     out: &mut Vec<u8>,
-    (stream, request): (u32, u32),
-    (lease, lease_ms): (LeaseId, u32),
-    (sequence, record): (u64, &[u8]),
+    stream: u32,
+    request: u32,
+    lease: LeaseId,
+    lease_ms: u32,
+    sequence: u64,
+    record: &[u8],
 ) {
     single_message(out, (stream, request), (lease, lease_ms), (sequence, 1, record));
 }

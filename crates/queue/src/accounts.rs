@@ -140,7 +140,7 @@ impl Store {
                 let is_plain =
                     !queue.has_attributes && !queue.has_headers && !queue.name.is_dead_letter();
                 let sizes = queue.usual_segment_bytes();
-                segment.add_rows(&mut new, (is_plain, continues), sizes, &mut books.reader);
+                segment.add_rows(&mut new, is_plain, continues, sizes, &mut books.reader);
             }
             (segment.is_changed, counted) = (false, counted + 1);
             rebook::<Segment>(catalog, &mut books.objects, old, new);

@@ -89,7 +89,8 @@ impl Partitions {
     /// Like [`Partitions::across`] for a split cluster. `groups` has the Raft group of each
     /// partition, from 1, and `host_of` returns the index of the host that leads a group.
     pub fn split(
-        (groups, absences): (&[u8], Absences),
+        groups: &[u8],
+        absences: Absences,
         hosts: &[usize],
         host_of: impl Fn(u8) -> usize,
     ) -> Self {
@@ -241,7 +242,7 @@ mod tests {
         let across = across.map(|(count, hosts)| Partitions::across(count, hosts));
         let split = [&[1, 2, 2, 3][..], &[1; 256]];
         let split = split.map(|groups| {
-            Partitions::split((groups, Absences::new()), &[3, 1], |it| (it / 3).into())
+            Partitions::split(groups, Absences::new(), &[3, 1], |it| (it / 3).into())
         });
         for partitions in alone.into_iter().chain(across).chain(split) {
             let (count, shards) = (partitions.count(), partitions.shards());

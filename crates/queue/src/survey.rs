@@ -142,7 +142,7 @@ pub fn page(
     });
     troubles.iter().for_each(|(cause, ..)| *page.causes.entry(*cause).or_default() += 1);
     for (cause, from_s, id) in least(troubles, ask.entries.min(ENTRIES_MAX)) {
-        page.entries.extend(entries::of(stores.get(id), id, (cause, from_s), sight, now));
+        page.entries.extend(entries::of(stores.get(id), id, cause, from_s, sight, now));
     }
     for cause in hidden {
         *page.causes.entry(cause).or_default() += 1;

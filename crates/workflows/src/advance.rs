@@ -91,7 +91,7 @@ impl Turn<'_> {
         if self.definition.steps[list].each.is_some() {
             return Ok(done_tasks(self.instance, list).len());
         }
-        match items(self.definition, self.instance, (list, false))?.len() {
+        match items(self.definition, self.instance, list, false)?.len() {
             count @ ..=ITEMS_MAX => Ok(count),
             _ => Err(format!("the list has more than {ITEMS_MAX} items")),
         }
@@ -159,14 +159,14 @@ impl Turn<'_> {
             return self.fail((at, task), attempt, why.as_bytes());
         }
         if step.tasks[task].attempt != attempt {
-            self.withdraw((at, task));
+            self.withdraw(at, task);
         }
-        self.accept((at, task), result);
+        self.accept(at, task, result);
         true
     }
 
     /// Gives a task a result that was checked.
-    pub(crate) fn accept(&mut self, (at, task): (usize, usize), result: &[u8]) {
+    pub(crate) fn accept(&mut self, at: usize, task: usize, result: &[u8]) {
         self.instance.task((at, task)).end(Progress::Done, result);
         self.task_changed(at, task);
         self.settle(at);

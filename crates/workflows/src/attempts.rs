@@ -18,7 +18,7 @@ const STILL_UNDER_WAY: Rejection =
 impl Turn<'_> {
     /// Notes that the current attempt of a task is not needed any more. Its message leaves its
     /// queue, and an instance that it has started is cancelled.
-    pub(crate) fn withdraw(&mut self, (at, task): (usize, usize)) {
+    pub(crate) fn withdraw(&mut self, at: usize, task: usize) {
         let state = &self.instance.steps[at].tasks[task];
         let (attempt, message) = (state.attempt, state.message());
         let step = &self.definition.steps[at];
@@ -36,7 +36,7 @@ impl Turn<'_> {
     }
 
     pub(crate) fn withdraw_step(&mut self, at: usize) {
-        (0..self.instance.steps[at].tasks.len()).for_each(|task| self.withdraw((at, task)));
+        (0..self.instance.steps[at].tasks.len()).for_each(|task| self.withdraw(at, task));
     }
 
     pub(crate) fn add_withdrawal(&mut self, withdrawal: Withdrawal) {
@@ -55,9 +55,9 @@ impl Turn<'_> {
         // failed stays if no other one replaces it, so that it can be repaired.
         let step = &self.definition.steps[at];
         if step.starts_workflow() && step.is_repeated_after(attempt) {
-            self.withdraw((at, task));
+            self.withdraw(at, task);
         }
-        self.try_again((at, task), why);
+        self.try_again(at, task, why);
         true
     }
 
@@ -116,7 +116,7 @@ impl Turn<'_> {
     }
 
     /// Begins the next attempt of a task, or fails it if it has none left.
-    fn try_again(&mut self, (at, task): (usize, usize), why: &[u8]) {
+    fn try_again(&mut self, at: usize, task: usize, why: &[u8]) {
         let attempt = self.instance.task((at, task)).attempt;
         if self.definition.steps[at].is_repeated_after(attempt) {
             *self.instance.task((at, task)) = self.attempt(at, attempt + 1);
@@ -137,7 +137,7 @@ impl Turn<'_> {
             self.definition.handles_failure_of(at) || self.count_caught(at) < step.tolerates;
         if is_caught && step.starts_workflow() {
             // The parent would ignore the result of a child that is repaired.
-            self.withdraw((at, task));
+            self.withdraw(at, task);
         }
         let progress = if is_caught { Progress::Caught } else { Progress::Failed };
         self.instance.task((at, task)).end(progress, why);
@@ -165,12 +165,12 @@ impl Turn<'_> {
                 continue;
             }
             let timeout = humantime::format_duration(std::time::Duration::from_millis(timeout_ms));
-            self.withdraw((at, task));
+            self.withdraw(at, task);
             let is_awaited = self.note_timeout(at);
             if is_awaited {
                 self.resume();
             }
-            self.try_again((at, task), format!("it took longer than {timeout}").as_bytes());
+            self.try_again(at, task, format!("it took longer than {timeout}").as_bytes());
             if is_awaited {
                 self.advance();
             }
@@ -203,7 +203,7 @@ impl Turn<'_> {
             for task in 0..step.tasks.len() {
                 let state = &self.instance.steps[at].tasks[task];
                 if is_halted(state) || !has_halted && state.progress.is_under_way() {
-                    self.withdraw((at, task));
+                    self.withdraw(at, task);
                     *self.instance.task((at, task)) = self.attempt(at, attempt);
                     self.task_changed(at, task);
                 }

@@ -359,7 +359,7 @@ fn place(mut written: BTreeMap<String, Written>, time_ms: ReadTime) -> Result<Ve
         let index = |name: &String| placed.iter().position(|placed| placed == name);
         let is_watched = |it| step.after_failure.contains(it) || step.after_timeout.contains(it);
         let after = after.iter().filter(|it| !is_watched(it)).filter_map(index).collect();
-        let step = step.check(&name, (after, &placed), time_ms).and_then(|it| it.follow(&steps));
+        let step = step.check(&name, after, &placed, time_ms).and_then(|it| it.follow(&steps));
         steps.push(step.map_err(|why| format!("step '{name}': {why}"))?);
         placed.push(name);
     }
@@ -386,7 +386,8 @@ impl Written {
     fn check(
         self,
         name: &str,
-        (after, placed): (Vec<usize>, &[String]),
+        after: Vec<usize>,
+        placed: &[String],
         time_ms: ReadTime,
     ) -> Result<Step, String> {
         let index = |name: &String| placed.iter().position(|placed| placed == name);

@@ -41,7 +41,7 @@ impl Turn<'_> {
             return Err("its items are not known yet: complete it when it has begun".into());
         }
         if let Some(item) = item {
-            return self.complete_item((at, item), result);
+            return self.complete_item(at, item, result);
         }
         self.check_choice(at, result)?;
         self.check_uses(at, result)?;
@@ -62,7 +62,7 @@ impl Turn<'_> {
         Ok(())
     }
 
-    fn complete_item(&mut self, (at, item): (usize, usize), result: &[u8]) -> Result<(), String> {
+    fn complete_item(&mut self, at: usize, item: usize, result: &[u8]) -> Result<(), String> {
         let count = self.count_tasks(at)?;
         let Some(task) = self.instance.steps[at].tasks.get(item) else {
             return Err(format!("the step has {count} items, which are counted from 0"));
@@ -70,8 +70,8 @@ impl Turn<'_> {
         if task.progress == Progress::Done {
             return Err("the item has another result".into());
         }
-        self.withdraw((at, item));
-        self.accept((at, item), result);
+        self.withdraw(at, item);
+        self.accept(at, item, result);
         Ok(())
     }
 
@@ -113,7 +113,8 @@ impl Turn<'_> {
 
 /// Returns true if a step or an item has this result already, because a request was repeated.
 pub(crate) fn has_result(
-    (definition, instance): (&Definition, &Instance),
+    definition: &Definition,
+    instance: &Instance,
     (at, item): Target,
     result: &[u8],
 ) -> bool {

@@ -62,7 +62,8 @@ pub type Lists = BTreeMap<(usize, bool), Vec<Vec<u8>>>;
 /// clock, of which one is 0. Fails if the result that should be its time is none.
 pub fn wait(
     (definition, instance): (&Definition, &Instance),
-    (at, attempt): (usize, u32),
+    at: usize,
+    attempt: u32,
     now: Now,
 ) -> Result<Option<(u64, u64)>, String> {
     let Some(step) = definition.steps.get(at) else { return Ok(None) };
@@ -103,7 +104,7 @@ pub fn payload(
         (Some(list), _) => {
             let items = match lists.entry((list, as_json)) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(items(definition, instance, (list, as_json))?),
+                Entry::Vacant(new) => new.insert(items(definition, instance, list, as_json)?),
             };
             Some(items.get(task).ok_or(SHORTER)?.clone())
         }
@@ -120,7 +121,8 @@ pub fn payload(
 fn contents(
     of: (&Definition, &Instance),
     place: (usize, usize),
-    (mut trailer, trailer_bytes): (LongPayload, usize),
+    mut trailer: LongPayload,
+    trailer_bytes: usize,
     lists: &mut Lists,
 ) -> Result<(Vec<u8>, Option<LongPayload>), String> {
     let (step, mut long) = (&of.0.steps[place.0], LongPayload::default());
@@ -143,12 +145,13 @@ fn contents(
 /// Returns the message for a task that is due. Fails with the reason why there can be none.
 pub fn message(
     (definition, instance): (&Definition, &Instance),
-    (id, flow): (&str, &str),
+    id: &str,
+    flow: &str,
     (at, task): (usize, usize),
     lists: &mut Lists,
 ) -> Result<Outgoing, String> {
     let Some(step) = definition.steps.get(at) else {
-        return end(definition, instance, task, (id, flow));
+        return end(definition, instance, task, id, flow);
     };
     let attempt = instance.steps[at].tasks[task].attempt;
     let correlation = correlation(id, step, attempt, task);
@@ -158,7 +161,7 @@ pub fn message(
             "{NESTED_MAX} instances have started each other at once: is this a loop?"
         ));
     }
-    let child = child.then(|| child_id((definition, instance), (id, flow), (at, task), attempt));
+    let child = child.then(|| child_id((definition, instance), id, flow, (at, task), attempt));
     let mut attributes = vec![
         Attribute::Header { name: CORRELATION, value: correlation.as_bytes() },
         Attribute::Header { name: REPLY_TO, value: flow.as_bytes() },
@@ -195,7 +198,7 @@ pub fn message(
         Some(_) => Earlier::default(),
     };
     let (payload, long) =
-        contents((definition, instance), (at, task), (trailer, trailer_bytes), lists)?;
+        contents((definition, instance), (at, task), trailer, trailer_bytes, lists)?;
     attributes.extend(headers.iter().map(|(name, value)| Attribute::Header { name, value }));
     attributes.extend(child.as_ref().map(|child| Attribute::Key(child.as_bytes())));
     let queue = step.work.queue().ok_or("the step has no queue")?;
@@ -248,7 +251,8 @@ fn nesting(step: &Step, id: &str) -> u32 {
 /// `PARENT:ID/STEP/ATTEMPT/TASK@RUN+NESTING`. If that is too long, a hash replaces a part of it.
 pub fn child_id(
     (definition, instance): (&Definition, &Instance),
-    (id, flow): (&str, &str),
+    id: &str,
+    flow: &str,
     (at, task): (usize, usize),
     attempt: u32,
 ) -> String {
@@ -281,7 +285,8 @@ fn end(
     definition: &Definition,
     instance: &Instance,
     task: usize,
-    (id, flow): (&str, &str),
+    id: &str,
+    flow: &str,
 ) -> Result<Outgoing, String> {
     const TOO_LONG: &[u8] = b"the result is longer than 64 KiB";
     let (mut payload, mut has_failed) = match instance.status {
@@ -301,7 +306,8 @@ fn end(
     }
     if task == 0 {
         return answer(
-            (instance.caller.as_ref().ok_or("there is no caller")?, id),
+            instance.caller.as_ref().ok_or("there is no caller")?,
+            id,
             has_failed,
             &payload,
         );
@@ -325,7 +331,8 @@ fn end(
 
 /// Returns the answer for the caller of the instance with this id: a result or an error.
 pub fn answer(
-    (caller, id): (&Caller, &str),
+    caller: &Caller,
+    id: &str,
     has_failed: bool,
     payload: &[u8],
 ) -> Result<Outgoing, String> {

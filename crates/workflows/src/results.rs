@@ -20,7 +20,8 @@ pub const CALL_END: &[u8] = b"]}";
 pub fn items(
     definition: &Definition,
     instance: &Instance,
-    (step, as_json): (usize, bool),
+    step: usize,
+    as_json: bool,
 ) -> Result<Vec<Vec<u8>>, String> {
     let (list, name) = (single_result(instance, step), &definition.steps[step].name);
     // The cause may quote the whole result.

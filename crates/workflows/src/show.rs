@@ -123,7 +123,7 @@ fn step((definition, instance): (&Definition, &Instance), at: usize, is_shown: b
 /// Returns why an instance does not continue, if it does not do so by itself.
 pub fn reason(definition: &Definition, instance: &Instance) -> Option<String> {
     let (place, _) = instance.tasks().find(|(_, task)| is_stuck(instance.status, task))?;
-    named_obstacle((definition, instance), place)
+    named_obstacle(definition, instance, place)
 }
 
 /// Returns the name and the error of the first of some steps whose failure is caught.
@@ -133,13 +133,14 @@ pub fn failure(
 ) -> Option<String> {
     let at = steps.find(|at| instance.steps[*at].stage == Stage::Caught)?;
     let task = instance.steps[at].tasks.iter().position(|it| it.progress == Progress::Caught)?;
-    named_obstacle((definition, instance), (at, task))
+    named_obstacle(definition, instance, (at, task))
 }
 
 /// Returns the obstacle of a task, after the name of its step. One of several items has its index
 /// at the end, as `flow complete` reads it.
 fn named_obstacle(
-    (definition, instance): (&Definition, &Instance),
+    definition: &Definition,
+    instance: &Instance,
     (at, task): (usize, usize),
 ) -> Option<String> {
     let (step, tasks) = (definition.steps.get(at), &instance.steps[at].tasks);

@@ -390,7 +390,7 @@ impl Workflow {
                     correlation: correlation.into(),
                 });
                 let start = Beginning { input, caller, origin: origin_of(message) };
-                return self.start_by_message((id, sequence), start, now, record);
+                return self.start_by_message(id, sequence, start, now, record);
             }
             Arrived::Result(place, _) | Arrived::Failed(place, _) | Arrived::Ended(place, _) => {
                 place

@@ -62,12 +62,12 @@ pub fn groups_in(directory: &Path, split: &Split) -> Vec<u8> {
 pub fn check_groups(directory: &Path, split: &Split, mut whole: Report) -> Report {
     for group in groups_in(directory, split) {
         let of_group = Snapshot::open(&path_of(directory, group)).map(|files| files.check());
-        add_report(&mut whole, (split, group), of_group);
+        add_report(&mut whole, split, group, of_group);
     }
     whole
 }
 
-fn add_report(whole: &mut Report, (split, group): (&Split, u8), of: Result<Report, StorageError>) {
+fn add_report(whole: &mut Report, split: &Split, group: u8, of: Result<Report, StorageError>) {
     let mut of = of.unwrap_or_else(|error| {
         whole.damages.push(error.into());
         Report::default()
@@ -88,7 +88,8 @@ fn add_report(whole: &mut Report, (split, group): (&Split, u8), of: Result<Repor
 /// # Errors
 /// As [`Snapshot::copy_to`], or if there is no cut.
 pub fn back_up(
-    (directory, split): (&Path, &Split),
+    directory: &Path,
+    split: &Split,
     target: &Path,
     wait: impl FnMut() -> bool,
 ) -> Result<Report, StorageError> {
@@ -104,7 +105,7 @@ pub fn back_up(
         end_log(&copy, end)?;
         replicas.extend(replica_in(target, group).map(|id| (group, id)));
         let of_group = Snapshot::open(&copy).map(|it| it.check_by(Restoring::InSlices));
-        add_report(&mut whole, (split, group), of_group);
+        add_report(&mut whole, split, group, of_group);
     }
     groups::list(&own, &replicas)?;
     if !cut.late.is_empty() {
@@ -239,7 +240,7 @@ fn end_log(copy: &Path, end: End) -> Result<(), StorageError> {
     let (stored, failed) = (&file.stored, StorageError::at);
     let log = File::options().read(true).write(true).open(&stored.path);
     let log = log.map_err(failed(&stored.path))?;
-    let vote = read_entry((&log, stored), offset)?.1.try_get_u64_le();
+    let vote = read_entry(&log, stored, offset)?.1.try_get_u64_le();
     let vote = vote.map_err(|_| damaged(stored, offset, "the vote is too short"))?;
     let (index, mut bytes) = (end.index + 1, Vec::new());
     let discard = EntryHeader { index, partition: DISCARD, more: 1, ..EntryHeader::default() };

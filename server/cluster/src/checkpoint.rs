@@ -91,7 +91,7 @@ impl Checkpoint {
             }
             let members = self.roster.of_group(group).expect("it is split").encode_to_vec();
             let partitions = Vec::from_iter(split.partitions(group));
-            archive.found_group((group, split.index, &members), &self.state, &partitions)?;
+            archive.found_group(group, split.index, &members, &self.state, &partitions)?;
         }
         if listed != *wanted {
             groups::list(host.path(), wanted)?;
@@ -194,7 +194,7 @@ impl Plan {
             _ if self.roster.has_no_queues() => {}
             (Some(before), Some(abstracts)) => {
                 let last = vec![self.index; owner.1];
-                writer.add_abstracts((&before.state, self.config()), abstracts, &last)?;
+                writer.add_abstracts(&before.state, self.config(), abstracts, &last)?;
             }
             (Some(before), None) => self.continue_from(before, &mut writer)?,
             (None, _) => self.import(archive, &mut writer)?,
@@ -218,7 +218,7 @@ impl Plan {
         let blocks = Vec::from_iter(places.iter().map(|it| blocks_of(it, |it| it.1.len())));
         let counts = Vec::from_iter(blocks.iter().map(Vec::len));
         let bytes = self.entries.iter().map(|it| it.bytes() as u64).sum();
-        writer.add_replayed((&before.state, self.config()), &counts, bytes, |at, block, out| {
+        writer.add_replayed(&before.state, self.config(), &counts, bytes, |at, block, out| {
             let mut buffer = Vec::new();
             for (entry, range) in blocks[at][block] {
                 out.extend_from_slice(entry.read_range(range.clone(), &mut buffer)?);
@@ -232,7 +232,7 @@ impl Plan {
         let partitions = Partitions::new(archive.folder().partitions(), 1);
         let mut stores = Stores::new(partitions, 0, self.config());
         archive.forget_entries();
-        let last = recover(archive, 0, (&mut stores, &Progress::default()))?;
+        let last = recover(archive, 0, &mut stores, &Progress::default())?;
         archive.freeze();
         archive.logs().iter().try_for_each(|log| log.sync())?;
         // After `ringway data repartition`, a partition has queues before its first entry.

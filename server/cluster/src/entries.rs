@@ -54,8 +54,7 @@ impl Payload {
         match self {
             Self::Memory(bytes) => Ok(bytes.clone()),
             Self::File { file, offset, .. } => {
-                read_entry((&file.file, &file.data.stored), (*offset).into())
-                    .map(|(_, bytes)| bytes)
+                read_entry(&file.file, &file.data.stored, (*offset).into()).map(|(_, bytes)| bytes)
             }
         }
     }
@@ -87,7 +86,8 @@ impl Payload {
 
 /// Reads and verifies the entry at an offset.
 pub(crate) fn read_entry(
-    (file, stored): (&File, &StoredFile),
+    file: &File,
+    stored: &StoredFile,
     offset: u64,
 ) -> Result<(EntryHeader, Bytes), StorageError> {
     let invalid = || damaged(stored, offset, "an entry that was stored is not valid any more");

@@ -137,7 +137,7 @@ impl Host {
         let now_ms = clock::wall_ns() / 1_000_000;
         // This number counts only if the host creates a cluster. Otherwise the roster has it.
         let partitions = plane.partitions.unwrap_or(PARTITIONS);
-        let folder = Folder::open(&path, partitions, (now_ms, random()))?;
+        let folder = Folder::open(&path, partitions, now_ms, random())?;
         let archive = open_archive(folder, config.sizes, &plane)?;
         let address = ports.listeners[0].address();
         let cluster_address = format!("{}:{}", config.name, listener.address().port());
@@ -194,8 +194,7 @@ impl Host {
         spawn("handoffs", run_handoffs)?;
         let (workers, _) = drive::start_workers(&archive, &handle.events)?;
         let (credentials, monitor) = (config.credentials, config.gateway.monitor());
-        let network =
-            network::Network::new(credentials.clone(), (0, handle.events.clone()), senders);
+        let network = network::Network::new(credentials.clone(), 0, handle.events.clone(), senders);
         let (clients, others) =
             (handle.clients.clone(), (tunnels.clone(), handoffs, nodes.clone()));
         let front =

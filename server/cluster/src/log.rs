@@ -140,10 +140,10 @@ impl Log {
         self.cached.push_back(entry.data.clone());
         self.cached_bytes += entry.data.len();
         if entry.context.is_empty() {
-            self.files.queue(CHANGES, (entry.index, term), entry.data.clone());
+            self.files.queue(CHANGES, entry.index, term, entry.data.clone());
         } else {
             self.rosters.insert(entry.index, entry.context.clone());
-            self.files.queue(MEMBERS, (entry.index, term), entry.context.clone());
+            self.files.queue(MEMBERS, entry.index, term, entry.context.clone());
         }
     }
 
@@ -151,7 +151,7 @@ impl Log {
     pub fn discard(&mut self, index: u64) {
         assert!(index > self.state.commit, "committed entries stay");
         self.truncate(index);
-        self.files.queue(DISCARD, (index, 0), Bytes::new());
+        self.files.queue(DISCARD, index, 0, Bytes::new());
     }
 
     /// Notes that the write under way is synced.
@@ -266,7 +266,7 @@ impl raft::Storage for Log {
             }
             let sections = payload.read().unwrap_or_else(|error| panic!("{error}"));
             let roster = self.rosters.get(&index).cloned().unwrap_or_default();
-            entries.push(wire::entry((index, self.term(index)?), sections, roster));
+            entries.push(wire::entry(index, self.term(index)?, sections, roster));
         }
         Ok(entries)
     }

@@ -372,7 +372,7 @@ impl Node {
         let log = self.core.mut_store();
         let logs_from = log.checkpoint.as_ref().map_or(0, |it| it.state.contents.logs_from);
         log.files.are_fixed = !self.config.archive.can_grow();
-        log.files.advance(&log.state, (log.base(), logs_from), &mut self.output.jobs);
+        log.files.advance(&log.state, log.base(), logs_from, &mut self.output.jobs);
         std::mem::take(&mut self.output)
     }
 

@@ -443,7 +443,7 @@ struct Entry {
 }
 
 /// Returns an entry for Raft's core, which has either sections or an encoded roster.
-pub(crate) fn entry((index, term): (u64, u64), sections: Bytes, roster: Bytes) -> eraftpb::Entry {
+pub(crate) fn entry(index: u64, term: u64, sections: Bytes, roster: Bytes) -> eraftpb::Entry {
     let entry_type =
         if roster.is_empty() { EntryType::EntryNormal } else { EntryType::EntryConfChange };
     eraftpb::Entry {
@@ -493,7 +493,7 @@ impl Raft {
         let Self { reject, reject_hint, context, entries, .. } = self;
         let entries = (1..).zip(entries).map(|(after, Entry { term, sections, roster })| {
             <Roster as prost::Message>::decode(&*roster).ok()?;
-            Some(entry((index.checked_add(after)?, term), sections, roster))
+            Some(entry(index.checked_add(after)?, term, sections, roster))
         });
         let entries = entries.collect::<Option<_>>()?;
         Some(eraftpb::Message {

@@ -103,7 +103,8 @@ impl Share {
     pub async fn wait_for(
         &mut self,
         bytes: usize,
-        (session, time_ms): (&Session, u64),
+        session: &Session,
+        time_ms: u64,
     ) -> Result<(), Refused> {
         let has_room = poll_fn(|context| match self.grow(bytes) {
             Ok(()) => Poll::Ready(()),

@@ -178,7 +178,7 @@ async fn answer(
             Box::pin(operating::respond(&queues.for_listing(), action, query, &body)).await
         }
         Route::Cluster(change) => Box::pin(cluster::respond(queues, change, &body)).await,
-        Route::Act(name, action) => act(queues, (&name, action), head, &body).await,
+        Route::Act(name, action) => act(queues, &name, action, head, &body).await,
         _ => unreachable!("the others were answered"),
     }
 }
@@ -186,19 +186,20 @@ async fn answer(
 /// Does something with the queue of a name.
 async fn act(
     queues: &Queues,
-    (name, action): (&str, Action),
+    name: &str,
+    action: Action,
     head: &Parts,
     body: &[u8],
 ) -> Result<Response<Body>, Problem> {
     let query = head.uri.query().unwrap_or_default();
     let ok = StatusCode::OK;
     Ok(match action {
-        Action::Put => put(queues, name, (&head.headers, query), body).await?,
+        Action::Put => put(queues, name, &head.headers, query, body).await?,
         Action::Take => delivery::respond(queues, name, query, body).await?,
         Action::Ack | Action::Nack => {
             let settling = settling::read(body, action == Action::Nack)?;
             let settling::Settling { lease, ranges, nack_after_ms } = settling;
-            let settled = queues.settle_named((name, lease), &ranges, nack_after_ms).await?;
+            let settled = queues.settle_named(name, lease, &ranges, nack_after_ms).await?;
             object!(
                 ok,
                 settled: settled.settled,
@@ -214,7 +215,7 @@ async fn act(
             }
             (from, Some(index), lease_ms) => {
                 let (own, lease_ms) =
-                    Box::pin(queues.extend_one((name, from), index, lease_ms)).await?;
+                    Box::pin(queues.extend_one(name, from, index, lease_ms)).await?;
                 object!(ok, lease: own.to_string(), lease_ms: lease_ms)
             }
         },
@@ -261,7 +262,8 @@ async fn act(
 async fn put(
     queues: &Queues,
     name: &str,
-    (headers, query): (&HeaderMap, &str),
+    headers: &HeaderMap,
+    query: &str,
     body: &[u8],
 ) -> Result<Response<Body>, Problem> {
     let text;

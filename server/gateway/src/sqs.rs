@@ -116,7 +116,7 @@ pub async fn answer(
     let target = text(head, TARGET).and_then(|target| target.strip_prefix(SERVICE));
     let mut out = Output::new(target.is_none(), queues.shard.sqs.new_id());
     let mut action = Action::named(target.unwrap_or_default());
-    let done = carry_out(queues, (head, target), body, (&mut out, &mut action)).await;
+    let done = carry_out(queues, head, target, body, &mut out, &mut action).await;
     let error = done.as_ref().err().map(|fault| fault.kind);
     if error == Some(Kind::UnknownOperation) && head.uri.path() == "/" {
         return None;
@@ -130,9 +130,11 @@ pub async fn answer(
 
 async fn carry_out(
     queues: &mut Queues,
-    (head, target): (&Parts, Option<&str>),
+    head: &Parts,
+    target: Option<&str>,
     body: &mut Incoming,
-    (out, counted): (&mut Output, &mut Action),
+    out: &mut Output,
+    counted: &mut Action,
 ) -> Result<Option<Owed>, Fault> {
     // Even a link is a request of the Query protocol.
     if browsers::is_browser(&head.headers) {

@@ -23,7 +23,7 @@ pub(crate) const PARTING: Rejection =
 fn empty_delivery(request: u32) -> Vec<u8> {
     let mut bytes = Vec::new();
     frame::write(&mut bytes, Header::reply(Kind::Take, Code::Ok, 0, request), |out| {
-        delivery_prefix(out, (LeaseId::NONE, 0), (0, 0), std::iter::empty());
+        delivery_prefix(out, LeaseId::NONE, 0, (0, 0), std::iter::empty());
     });
     bytes
 }

@@ -285,7 +285,7 @@ impl Session {
 
     /// Refuses a user who may not see the cluster, or not make the change with this name.
     pub fn check_cluster(&self, change: Option<&'static str>) -> Result<(), Rejection> {
-        self.state.shared.gate.check_cluster((self.user, self.address()), change)
+        self.state.shared.gate.check_cluster(self.user, self.address(), change)
     }
 
     /// Returns the refusal with which this connection is turned away, if it is. The gateway answers

@@ -298,7 +298,7 @@ fn perform(performer: &mut Performer, peer: u64, request: LaneRequest) -> LaneRe
             enqueued(performer, stored, buffer)
         }
         LaneRequest::Dequeue { queue, messages_max, buffer } => {
-            dequeue(performer, peer, (queue, messages_max), buffer)
+            dequeue(performer, peer, queue, messages_max, buffer)
                 .unwrap_or_else(|(why, buffer)| refuse(performer, why, buffer))
         }
         LaneRequest::Declare { name, options } => {
@@ -359,7 +359,8 @@ fn refuse(performer: &Performer, why: Rejection, buffer: Vec<u8>) -> LaneReply {
 fn dequeue(
     performer: &mut Performer,
     peer: u64,
-    (queue, messages_max): (QueueId, u32),
+    queue: QueueId,
+    messages_max: u32,
     mut buffer: Vec<u8>,
 ) -> Result<LaneReply, (Rejection, Vec<u8>)> {
     let take = Take {

@@ -397,7 +397,8 @@ impl<S> Connection<S> {
     #[inline]
     pub(crate) fn serve<'a>(
         &mut self,
-        (peer, dispatcher): (u64, Dispatcher<'_, S>),
+        peer: u64,
+        dispatcher: Dispatcher<'_, S>,
         pieces: impl Iterator<Item = &'a [u8]>,
         (spare_inboxes, spare_outboxes): (&mut Vec<Vec<u8>>, &mut Vec<Outgoing>),
     ) -> Result<Flow, Rejection> {

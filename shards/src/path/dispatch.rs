@@ -122,7 +122,7 @@ impl<S> Dispatcher<'_, S> {
             Ok(Owner::Shard(shard)) if shard == self.performer.shard => {
                 self.serve(connection, peer, frame)
             }
-            Ok(Owner::Shard(shard)) => self.forward(connection, peer, (shard, None), frame),
+            Ok(Owner::Shard(shard)) => self.forward(connection, peer, shard, None, frame),
             Ok(Owner::Several) => self.begin(connection, peer, frame),
             Err(why) => self.refuse(connection, peer, frame, why),
         }
@@ -142,7 +142,7 @@ impl<S> Dispatcher<'_, S> {
         let frame = Frame { body: &[&id.0.to_le_bytes(), &frame.body[8..]].concat(), ..frame };
         Some(match partitions.shard_of(id) {
             shard if shard == self.performer.shard => self.serve(connection, peer, frame),
-            shard => self.forward(connection, peer, (shard, None), frame),
+            shard => self.forward(connection, peer, shard, None, frame),
         })
     }
 
@@ -256,7 +256,8 @@ impl<S> Dispatcher<'_, S> {
         &mut self,
         connection: &mut Connection<S>,
         peer: u64,
-        (shard, part): (usize, Option<QueueId>),
+        shard: usize,
+        part: Option<QueueId>,
         frame: Frame<'_>,
     ) -> Flow {
         let promise = match promise(connection, frame) {

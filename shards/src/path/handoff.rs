@@ -238,7 +238,8 @@ impl<S> Handoffs<S> {
         &mut self,
         shard: usize,
         (peer, identity, promise): (u64, Identity, Promise),
-        (frames, count): (&[u8], u32),
+        frames: &[u8],
+        count: u32,
         stats: &ShardStats,
     ) {
         let batch = self.requests(shard, stats);

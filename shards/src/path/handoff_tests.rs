@@ -171,7 +171,7 @@ fn the_replies_to_a_series_name_all_of_their_leases() {
     entry_prefix(&mut batch, 7, 9, 0, false);
     batch.extend_from_slice(&[0; HEADER_BYTES]);
     for lease in [LeaseId(4), LeaseId::NONE, LeaseId(5)] {
-        reply::single_delivery(&mut batch, (0, 1), (lease, 1), (1, &[0; 8]));
+        reply::single_delivery(&mut batch, 0, 1, lease, 1, 1, &[0; 8]);
     }
     complete_series(&mut batch, 0, 3, 100);
     let (entry, rest) = first_entry(&batch).expect("an entry");

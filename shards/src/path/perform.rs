@@ -325,7 +325,7 @@ impl Performer {
             _ => request.and_then(|request| self.administer(asker, request, out)),
         };
         performed.unwrap_or_else(|why| {
-            self.park_or_refuse((asker, *frame), (Kind::from_number(kind), why), out)
+            self.park_or_refuse(asker, *frame, Kind::from_number(kind), why, out)
         })
     }
 
@@ -794,7 +794,7 @@ impl Performer {
         let Self { traces: Some(traces), stores, stored, .. } = self else { return };
         if put.records.tags().meets(Tags::HEADER) {
             let name = stores.get(put.queue).name(put.queue).unwrap_or_default();
-            traces.note_put((put.queue, name), (put.records, stored), self.now);
+            traces.note_put(put.queue, name, put.records, stored, self.now);
         }
     }
 
@@ -803,7 +803,7 @@ impl Performer {
     fn trace_delivery(&mut self, queue: QueueId) {
         let Self { traces: Some(traces), stores, taken, now, .. } = self else { return };
         let name = || stores.get(queue).name(queue).unwrap_or_default().to_owned();
-        traces.note_delivery((queue, name), taken, *now);
+        traces.note_delivery(queue, name, taken, *now);
     }
 
     /// Notes that messages were acknowledged, or given back.
@@ -815,6 +815,6 @@ impl Performer {
             let name = store.name(settle.queue).unwrap_or_default();
             (name.to_owned(), store.has_groups(settle.queue))
         };
-        traces.note_settlement(queue, settle, (kind == Kind::Ack, *now));
+        traces.note_settlement(queue, settle, kind == Kind::Ack, *now);
     }
 }

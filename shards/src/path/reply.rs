@@ -28,7 +28,8 @@ pub fn delivery(
     let runs = taken.runs.iter().map(|run| run.run);
     delivery_prefix(
         &mut out.bytes,
-        (taken.lease, taken.lease_ms),
+        taken.lease,
+        taken.lease_ms,
         (taken.count, taken.dropped),
         runs,
     );

@@ -165,8 +165,11 @@ fn connections_max(config: &PlaneConfig) -> usize {
 pub(super) fn shard_config(
     config: &PlaneConfig,
     shard: usize,
-    (listeners, gateway_ports): (usize, GatewayPorts),
-    (reception, quotas, budget): (Reception, Quotas, Arc<Budget>),
+    listeners: usize,
+    gateway_ports: GatewayPorts,
+    reception: Reception,
+    quotas: Quotas,
+    budget: Arc<Budget>,
 ) -> ShardConfig {
     ShardConfig {
         shard,

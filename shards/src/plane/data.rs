@@ -53,7 +53,7 @@ impl Data {
     pub fn open(path: &Path, config: &mut PlaneConfig) -> Result<Self, StorageError> {
         let partitions = config.partitions.unwrap_or(PARTITIONS);
         let now_ms = clock::wall_ns() / 1_000_000;
-        let folder = Folder::open(path, partitions, (now_ms, random()))?;
+        let folder = Folder::open(path, partitions, now_ms, random())?;
         if config.partitions.is_some_and(|wanted| wanted != folder.partitions()) {
             let (path, count) = (path.display(), folder.partitions());
             log::warn!(

@@ -119,7 +119,7 @@ impl Standby {
     ) -> Result<(Plane, Vec<Remote>), StartError> {
         let restored = self.finish()?;
         let partitions = Partitions::across(self.partitions(), &hosts.shards);
-        Ok(self.lead_as(restored, proposers, (hosts, partitions)))
+        Ok(self.lead_as(restored, proposers, hosts, partitions))
     }
 
     /// Waits until the shards have applied all changes, and returns their summaries. They take no
@@ -137,7 +137,8 @@ impl Standby {
         self,
         mut restored: Vec<Restored>,
         proposers: Vec<Proposer>,
-        (hosts, partitions): (&Hosts, Partitions),
+        hosts: &Hosts,
+        partitions: Partitions,
     ) -> (Plane, Vec<Remote>) {
         let shift_ns = self.archive.folder().timeline().resume(restored.iter().map(Restored::time));
         let first_id_number = first_id_number();
@@ -145,7 +146,7 @@ impl Standby {
         let (mut places, mut remotes) = (Vec::new().into_iter(), Vec::new());
         if hosts.shards.len() > 1 || partitions.is_split() {
             let doorbells: Vec<_> = plane.shards.iter().map(|it| it.doorbell.clone()).collect();
-            let all = remote::connect(hosts, partitions, (&doorbells, &plane.users));
+            let all = remote::connect(hosts, partitions, &doorbells, &plane.users);
             all.1.iter().for_each(|remote| remote.inlet.assume(&known.held));
             plane.stats = all.0[0].stats.clone();
             (places, remotes) = (all.0.into_iter(), all.1);

@@ -38,7 +38,8 @@ impl Host {
         let (places, remotes) = connect(
             &hosts,
             Partitions::across(16, &COUNTS),
-            (&doorbells, &Arc::new(registry.into())),
+            &doorbells,
+            &Arc::new(registry.into()),
         );
         Self { places, remotes, users }
     }

@@ -124,7 +124,7 @@ fn stored_changes(archive: &Archive, partition: usize) -> Vec<Vec<u8>> {
     let mut reader = Reader::new([(partition, checkpoint.last(partition))]);
     for log in archive.logs().iter().filter(|it| it.stored.header.has_entries_of(partition)) {
         let file = log.open().expect("the log is there");
-        let read = reader.log((&log.stored, &file), &mut |_, changes, _| keep(changes));
+        let read = reader.log(&log.stored, &file, &mut |_, changes, _| keep(changes));
         read.expect("the log is intact");
     }
     parts

@@ -231,7 +231,7 @@ impl Turns {
 
     /// Records the duration of a request.
     #[inline]
-    pub fn note_request(&mut self, (kind, took_ns): (Kind, u64), now_ns: u64, stats: &ShardStats) {
+    pub fn note_request(&mut self, kind: Kind, took_ns: u64, now_ns: u64, stats: &ShardStats) {
         stats.durations.of(kind).add(took_ns);
         if now_ns >= self.requests_until_ns {
             self.publish_requests(now_ns, stats);

@@ -227,7 +227,7 @@ impl<W: World> Shard<W> {
         // Operations reserve no bytes, so they have no limit here.
         let wait_bytes = if is_operation(entry.peer) { UNLIMITED } else { promise.bytes };
         let asker = Asker { origin, wait_bytes, may_pin: false };
-        self.reply_to_other_shard(asker, (promise, false), |performer, out| {
+        self.reply_to_other_shard(asker, promise, false, |performer, out| {
             among::perform(performer, asker, entry.frame, out)
         });
     }
@@ -238,7 +238,7 @@ impl<W: World> Shard<W> {
         if let Err(why) = self.operation_runner().begin(origin, frame) {
             let asker = Asker { origin, wait_bytes: 0, may_pin: false };
             let kind = Kind::from_number(frame.header.kind);
-            self.reply_to_other_shard(asker, (Promise::default(), false), |performer, out| {
+            self.reply_to_other_shard(asker, Promise::default(), false, |performer, out| {
                 performer.refuse(asker, kind, why, out)
             });
         }
@@ -250,7 +250,7 @@ impl<W: World> Shard<W> {
         let queue = frame.body.first_chunk().map_or(0, |id| u64::from_le_bytes(*id));
         if let Err(why) = self.operation_runner().make_dead_letters(origin, QueueId(queue)) {
             let asker = Asker { origin, wait_bytes: 0, may_pin: false };
-            self.reply_to_other_shard(asker, (Promise::default(), false), |performer, out| {
+            self.reply_to_other_shard(asker, Promise::default(), false, |performer, out| {
                 performer.refuse(asker, Some(Kind::Alter), why, out)
             });
         }
@@ -262,7 +262,8 @@ impl<W: World> Shard<W> {
     pub(super) fn reply_to_other_shard(
         &mut self,
         asker: Asker,
-        (promise, pushed): (Promise, bool),
+        promise: Promise,
+        pushed: bool,
         write: impl FnOnce(&mut Performer, &mut Outgoing) -> Performed,
     ) {
         let Self { performer, handoffs, .. } = self;
@@ -362,7 +363,7 @@ impl<W: World> Shard<W> {
                     _ => true,
                 };
                 let promise = Promise { bytes: released, waits };
-                self.reply_to_other_shard(asker, (promise, !ends_request), |performer, out| {
+                self.reply_to_other_shard(asker, promise, !ends_request, |performer, out| {
                     performer.write_answer(asker, &answer, out)
                 });
             }

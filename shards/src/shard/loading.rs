@@ -103,7 +103,7 @@ impl<W: World> Shard<W> {
                 true => Promise::default(),
                 false => Promise { bytes: asker.wait_bytes, waits },
             };
-            return self.reply_to_other_shard(asker, (promise, false), perform);
+            return self.reply_to_other_shard(asker, promise, false, perform);
         }
         if is_operation(peer) {
             return self.operation_runner().answered(peer, false, perform);

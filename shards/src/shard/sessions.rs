@@ -38,8 +38,11 @@ impl<S> Connection<S> {
     #[inline(never)]
     pub(super) fn choose_protocol<W: World<Socket = S>>(
         &mut self,
-        (peer, received): (u64, &[u8]),
-        (world, sessions, config): (&W, &Sessions, &ShardConfig),
+        peer: u64,
+        received: &[u8],
+        world: &W,
+        sessions: &Sessions,
+        config: &ShardConfig,
     ) {
         let mut bytes = self.inbox.bytes.iter().chain(received);
         let first = [(); 4].map(|()| bytes.next().copied());

@@ -207,7 +207,7 @@ impl<W: World> Shard<W> {
         progress: &Progress,
     ) -> Result<Restored, StorageError> {
         let stores = &mut self.performer.stores;
-        let last = recover(archive, self.config.shard, (stores, progress))?;
+        let last = recover(archive, self.config.shard, stores, progress)?;
         Ok(Restored { last, ..self.restored(archive.folder().created_ms()) })
     }
 
@@ -282,7 +282,7 @@ impl<W: World> Shard<W> {
         stats[number].cpu.set(performer.stats().cpu.get());
         let config = ShardConfig { shard: number, partitions, ..config };
         let mut shard = Self::new(config, world, handoffs, stats);
-        let rest = shard.performer.stores.adopt(number, (performer.stores, before));
+        let rest = shard.performer.stores.adopt(number, performer.stores, before);
         (shard.lanes, shard.performer.data_created_ms) = (lanes, performer.data_created_ms);
         (shard, rest)
     }

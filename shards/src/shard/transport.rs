@@ -99,7 +99,7 @@ impl<W: World> Shard<W> {
         let connection = connections.at(slot).expect("the caller has found it");
         let bytes = decrypted.unwrap_or_else(|| world.received(buffer, length));
         if matches!(connection.phase, Phase::Greeting | Phase::TurnedAway(_)) {
-            connection.choose_protocol((peer, bytes), (world, sessions, config));
+            connection.choose_protocol(peer, bytes, world, sessions, config);
             if connection.encryption.is_some() && decrypted.is_none() {
                 return self.take_in_encrypted(slot, buffer, length);
             }
@@ -127,7 +127,7 @@ impl<W: World> Shard<W> {
             let reception = &config.reception;
             let dispatcher = Dispatcher { performer, handoffs, operations, reception };
             let spare = (&mut self.spare_inboxes, &mut self.spare_outboxes);
-            let flow = connection.serve((peer, dispatcher), std::iter::once(bytes), spare);
+            let flow = connection.serve(peer, dispatcher, std::iter::once(bytes), spare);
             self.fit_buffers(slot, buffer.size, length);
             self.after_serving(slot, flow);
         }
@@ -228,7 +228,7 @@ impl<W: World> Shard<W> {
         let dispatcher =
             Dispatcher { performer, handoffs, operations, reception: &config.reception };
         let spare = (&mut self.spare_inboxes, &mut self.spare_outboxes);
-        let flow = connection.serve((peer, dispatcher), pieces, spare);
+        let flow = connection.serve(peer, dispatcher, pieces, spare);
         self.after_serving(slot, flow);
     }
 
@@ -352,7 +352,7 @@ impl<W: World> Shard<W> {
         let Some(Timed { kind, since_ns, .. }) = timed else { return };
         let took_ns = self.world.now_ns().saturating_sub(since_ns);
         if let Some(kind) = Kind::from_number(kind) {
-            self.turns.note_request((kind, took_ns), self.performer.now.ns, self.performer.stats());
+            self.turns.note_request(kind, took_ns, self.performer.now.ns, self.performer.stats());
         }
     }
 

@@ -75,7 +75,7 @@ impl Abstracts {
     }
 
     /// Appends the abstracts that a chunk has of the entries after `included`, up to `last`.
-    pub(super) fn read(&self, chunk: usize, (included, last): (u64, u64), out: &mut Vec<u8>) {
+    pub(super) fn read(&self, chunk: usize, included: u64, last: u64, out: &mut Vec<u8>) {
         let mut rest = &self.chunks[chunk].1[..];
         while let Some(header) = rest.split_off(..HEADER_BYTES) {
             let entry = u64::from_le_bytes(header[..8].try_into().expect("8 bytes"));

@@ -156,9 +156,9 @@ mod tests {
             file_bytes in 64..50_000_u64,
         ) {
             let path = tempfile::tempdir()?;
-            let folder = Folder::open(path.path(), 1, (0, [1, 2]))?;
+            let folder = Folder::open(path.path(), 1, 0, [1, 2])?;
             let header = folder.header(FileKind::Log, 0, 1);
-            let log = Prepared::create(path.path(), header, (file_bytes, Fill::Zeros), None)?;
+            let log = Prepared::create(path.path(), header, file_bytes, Fill::Zeros, None)?;
             let mut appender = Appender::new(true);
             appender.begin_file(&log);
             for (index, length) in (1..).zip(&lengths) {

@@ -167,7 +167,7 @@ impl Archive {
             log::warn!("{} is missing or damaged: a lost log may go unnoticed", path.display());
         }
         let names = Vec::from_iter(files.iter().map(|file| file.stored.header.name()));
-        manifest.check((folder.path(), folder.settings()), &names, &checkpoint)?;
+        manifest.check(folder.path(), folder.settings(), &names, &checkpoint)?;
         files.iter().for_each(|file| file.note_synced(manifest.synced(&file.stored.header)));
         // The last run may have ended before the name of the checkpoint was synced.
         sync_folder(folder.path())?;
@@ -585,7 +585,7 @@ impl Archive {
             drop(files);
             let (spare, bytes) = spare.unzip();
             let (path, bytes) = (self.folder.path(), bytes.unwrap_or(whole.min(LOG_START_BYTES)));
-            let new = Prepared::create(path, header, (bytes, self.fill_for(fill)), spare)?;
+            let new = Prepared::create(path, header, bytes, self.fill_for(fill), spare)?;
             let stored = StoredFile { bytes: whole.max(bytes), ..new.data.stored.clone() };
             let data = DataFile::new(stored, Some(&new.file));
             data.set_length(bytes);

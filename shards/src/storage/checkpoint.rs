@@ -136,7 +136,8 @@ impl Checkpoint {
     /// Opens a checkpoint that was just written.
     pub(super) fn written(
         file: &Arc<DataFile>,
-        (contents, places): (Contents, Vec<Arc<Places>>),
+        contents: Contents,
+        places: Vec<Arc<Places>>,
     ) -> Result<Self, StorageError> {
         let mut checkpoint = Self { contents, places, ..Self::default() };
         checkpoint.list_parts(file)?;
@@ -256,7 +257,7 @@ impl Checkpoint {
         };
         let (mut out, mut extent, mut failed) = (Vec::new(), (None, Vec::new()), None);
         let changes = changes.get(from..).unwrap_or_default();
-        let used = fill_in(changes, (&mut out, bytes.max(1)), |run, out| {
+        let used = fill_in(changes, &mut out, bytes.max(1), |run, out| {
             let unfit = || Rejection::malformed("a payload has no place");
             let read =
                 read_run(places, run, &mut extent, out).map_err(|error| failed = Some(error));

@@ -124,8 +124,8 @@ impl Checkpointing {
         let last = &last[..partitions];
         let mut resumed = BTreeMap::new();
         match archive.abstracts_after(&before) {
-            Some(abstracts) => writer.add_abstracts((&before, self.store), &abstracts, last)?,
-            None => resumed = self.add_entries(&mut writer, &logs, (&before, last))?,
+            Some(abstracts) => writer.add_abstracts(&before, self.store, &abstracts, last)?,
+            None => resumed = self.add_entries(&mut writer, &logs, &before, last)?,
         }
         let logs = (logs_from, open_logs);
         writer.copy_forward(&logs, is_idle);
@@ -141,14 +141,15 @@ impl Checkpointing {
         &self,
         writer: &mut CheckpointWriter,
         logs: &[Arc<DataFile>],
-        (before, last): (&Checkpoint, &[u64]),
+        before: &Checkpoint,
+        last: &[u64],
     ) -> Result<BTreeMap<u64, u64>, StorageError> {
         let (mut entries, mut files, mut resumed) =
             (vec![Vec::new(); last.len()], Vec::new(), BTreeMap::new());
         for (index, log) in (0..).zip(logs) {
             let (file, number) = (log.open()?, log.stored.header.number);
             let from = self.resumed.get(&number).copied().unwrap_or(Prepared::START);
-            resumed.insert(number, list((index, log, &file), from, (before, last), &mut entries)?);
+            resumed.insert(number, list(index, log, &file, from, before, last, &mut entries)?);
             files.push(file);
         }
         for ((partition, entries), last) in (0..).zip(&entries).zip(last) {
@@ -161,8 +162,8 @@ impl Checkpointing {
         let blocks = Vec::from_iter(entries.iter().map(|it| blocks_of(it, |it| it.2 as usize)));
         let counts = Vec::from_iter(blocks.iter().map(Vec::len));
         let bytes = logs.iter().map(|log| log.length()).sum();
-        writer.add_replayed((before, self.store), &counts, bytes, |partition, block, out| {
-            read((logs, &files), blocks[partition][block], out)
+        writer.add_replayed(before, self.store, &counts, bytes, |partition, block, out| {
+            read(logs, &files, blocks[partition][block], out)
         })?;
         Ok(resumed)
     }
@@ -171,9 +172,12 @@ impl Checkpointing {
 /// Verifies the entries of a log from an offset on. Adds those to `entries` that are after the
 /// checkpoint and not after `last`. Returns the offset of the first later one.
 fn list(
-    (index, log, file): (u32, &DataFile, &File),
+    index: u32,
+    log: &DataFile,
+    file: &File,
     from: u64,
-    (before, last): (&Checkpoint, &[u64]),
+    before: &Checkpoint,
+    last: &[u64],
     entries: &mut [Vec<Entry>],
 ) -> Result<u64, StorageError> {
     let (mut all, mut later) = (Entries::new(file, log.stored.header.seed(), from), None);
@@ -193,7 +197,8 @@ fn list(
 
 /// Appends the changes of entries to `out`.
 fn read(
-    (logs, files): (&[Arc<DataFile>], &[Arc<File>]),
+    logs: &[Arc<DataFile>],
+    files: &[Arc<File>],
     mut entries: &[Entry],
     out: &mut Vec<u8>,
 ) -> Result<(), StorageError> {

@@ -121,7 +121,7 @@ pub fn block_bytes(key: Key) -> usize {
 
 impl Extent {
     /// Creates an extent with one block, for payloads at an offset of a file.
-    pub fn new(run: StoredRun, bytes: &[u8], (file, offset): (&Arc<DataFile>, u64)) -> Self {
+    pub fn new(run: StoredRun, bytes: &[u8], file: &Arc<DataFile>, offset: u64) -> Self {
         let (StoredRun { first, count, .. }, checksum) = (run, crc32c_append(0, bytes));
         let (bytes, file) = (bytes.len() as u32, file.clone());
         Self { first, count, bytes, checksum, seed: 0, file, offset, layout: None }

@@ -368,7 +368,8 @@ impl Prepared {
     pub fn create(
         folder: &Path,
         header: FileHeader,
-        (bytes, fill): (u64, Fill),
+        bytes: u64,
+        fill: Fill,
         spare: Option<PathBuf>,
     ) -> Result<Self, StorageError> {
         let name = file_name(&header);
@@ -538,14 +539,14 @@ mod tests {
     #[test]
     fn each_new_file_has_its_room_and_nothing_after_its_header() {
         let path = tempfile::tempdir().expect("a temporary folder");
-        let folder = Folder::open(path.path(), 1, (0, [1, 2])).expect("an empty folder");
+        let folder = Folder::open(path.path(), 1, 0, [1, 2]).expect("an empty folder");
         let bytes = 2 * SYNC_STEP_BYTES as u64 + 1_000;
         for (number, fill) in [(1, Fill::Zeros), (2, Fill::Allocated), (3, Fill::Allocated)] {
             if number == 3 {
                 crate::machine::seccomp::deny(libc::SYS_fallocate, libc::ENOSYS);
             }
             let header = folder.header(FileKind::Log, 0, number);
-            let log = Prepared::create(folder.path(), header, (bytes, fill), None).expect("room");
+            let log = Prepared::create(folder.path(), header, bytes, fill, None).expect("room");
             let content = fs::read(&log.data.stored.path).expect("it has its name");
             let (start, rest) = content.split_at(FILE_HEADER_BYTES);
             assert_eq!((start, content.len() as u64), (&header.encode()[..], bytes), "{fill:?}");

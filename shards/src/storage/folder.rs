@@ -64,7 +64,8 @@ impl Folder {
     pub fn open(
         path: &Path,
         partitions: usize,
-        (now_ms, random): (u64, [u64; 2]),
+        now_ms: u64,
+        random: [u64; 2],
     ) -> Result<Self, StorageError> {
         if path.is_file() {
             return Err(StorageError::File(path.to_owned()));

@@ -201,7 +201,9 @@ impl Archive {
     /// members, and these partitions of the checkpoint `from`.
     pub fn found_group(
         &self,
-        (group, index, members): (u8, u64, &[u8]),
+        group: u8,
+        index: u64,
+        members: &[u8],
         from: &Checkpoint,
         partitions: &[u16],
     ) -> Result<(), StorageError> {
@@ -263,7 +265,7 @@ impl Archive {
 
     fn folder_within(&self, path: &Path, id: u64) -> Result<Folder, StorageError> {
         let host = self.folder();
-        Folder::open(path, host.partitions(), (host.created_ms(), [id, host.seed()]))
+        Folder::open(path, host.partitions(), host.created_ms(), [id, host.seed()])
     }
 
     fn open_within(&self, path: &Path, id: u64, volume: Volume) -> Result<Arc<Self>, StorageError> {

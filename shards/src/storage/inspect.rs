@@ -257,7 +257,7 @@ impl Snapshot {
     fn check_manifest(&self) -> Result<(), Damage> {
         let Ok(checkpoint) = &self.checkpoint else { return Ok(()) };
         let names = Vec::from_iter(self.files.iter().map(|file| file.stored.header.name()));
-        self.manifest.check((&self.path, &self.settings), &names, checkpoint).map_err(Damage::from)
+        self.manifest.check(&self.path, &self.settings, &names, checkpoint).map_err(Damage::from)
     }
 
     /// Compares the manifest and the copy of the checkpoint with files that are known to be valid.
@@ -582,7 +582,7 @@ impl OpenFile {
     /// of the last entry of each partition up to this file.
     fn has_lost_entry(&self, last: &[u64]) -> io::Result<bool> {
         let last = |partition: u16| last.get(usize::from(partition)).copied();
-        let is_lost = has_lost_entry((&self.file, self.end), self.stored.header.seed(), last)?;
+        let is_lost = has_lost_entry(&self.file, self.end, self.stored.header.seed(), last)?;
         // A server may have appended entries since the last call of `read_on`.
         Ok(is_lost && !self.has_grown())
     }

@@ -92,7 +92,8 @@ impl Manifest {
     /// Fails if a directory with these files and this checkpoint lacks one.
     pub fn check(
         &self,
-        (folder, settings): (&Path, &FileHeader),
+        folder: &Path,
+        settings: &FileHeader,
         files: &[Name],
         checkpoint: &Checkpoint,
     ) -> Result<(), StorageError> {

@@ -145,7 +145,7 @@ impl Places {
                         .last_mut()
                         .into_iter()
                         .for_each(|it| footprint.change(it, Extent::shrink));
-                    footprint.push(run.key, extents, Extent::new(part, here, (file, offset)));
+                    footprint.push(run.key, extents, Extent::new(part, here, file, offset));
                 }
             }
             (run.first, run.count) = (run.first + u64::from(count), run.count - count);
@@ -292,7 +292,7 @@ mod tests {
             reads in vec((any::<prop::sample::Index>(), 1..40_u64), 20),
         ) {
             let path = tempfile::tempdir()?;
-            let header = Folder::open(path.path(), 1, (0, [1, 2]))?.header(FileKind::Records, 0, 1);
+            let header = Folder::open(path.path(), 1, 0, [1, 2])?.header(FileKind::Records, 0, 1);
             let file = Arc::new(tempfile::tempfile()?);
             let stored = StoredFile { path: path.path().into(), header, bytes: 0 };
             let data = DataFile::new(stored, Some(&file));

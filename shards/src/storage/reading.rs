@@ -61,7 +61,8 @@ impl Reader {
     /// See [`StorageError`].
     pub fn log(
         &mut self,
-        (stored, file): (&StoredFile, &File),
+        stored: &StoredFile,
+        file: &File,
         apply: Apply<'_>,
     ) -> Result<u64, StorageError> {
         let (seed, mut end) = (stored.header.seed(), FILE_HEADER_BYTES as u64);
@@ -79,7 +80,7 @@ impl Reader {
             end = entries.at;
         }
         let last = |partition: u16| self.partitions.get(&partition).map(|it| it.last);
-        let is_lost = entries.error.map_or_else(|| has_lost_entry((file, end), seed, last), Err);
+        let is_lost = entries.error.map_or_else(|| has_lost_entry(file, end, seed, last), Err);
         if is_lost.map_err(StorageError::at(&stored.path))? {
             let (path, what) = (stored.path.clone(), ENDS_EARLY.to_owned());
             return Err(StorageError::Damaged { path, offset: end, what });
@@ -131,7 +132,8 @@ impl Reader {
 /// # Errors
 /// If the file cannot be read.
 pub fn has_lost_entry(
-    (file, end): (&File, u64),
+    file: &File,
+    end: u64,
     seed: u32,
     last: impl Fn(u16) -> Option<u64>,
 ) -> io::Result<bool> {
@@ -206,6 +208,6 @@ mod tests {
         let entry = [1_u64 << 52, 1, 0, 1, 0].map(u64::to_le_bytes).concat();
         let mut file = tempfile::tempfile().expect("a temporary file");
         file.write_all(&entry.repeat((8 << 20) / entry.len())).expect("there is room");
-        assert!(!has_lost_entry((&file, 0), 7, |_| Some(0)).expect("it is readable"));
+        assert!(!has_lost_entry(&file, 0, 7, |_| Some(0)).expect("it is readable"));
     }
 }

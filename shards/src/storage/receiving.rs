@@ -55,7 +55,7 @@ impl Receiver {
                 outcome => outcome?,
             }
         }
-        let noted = fill_in(changes, (&mut Vec::new(), usize::MAX), |run, _| {
+        let noted = fill_in(changes, &mut Vec::new(), usize::MAX, |run, _| {
             let is_joined = self.missing.back_mut().is_some_and(|it| join(it, (partition, run)));
             self.missing.extend((!is_joined).then_some((partition, run)));
             Ok(())

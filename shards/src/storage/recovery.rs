@@ -54,7 +54,8 @@ impl Progress {
 pub fn recover(
     archive: &Archive,
     shard: usize,
-    (stores, progress): (&mut Stores, &Progress),
+    stores: &mut Stores,
+    progress: &Progress,
 ) -> Result<Vec<(u16, u64)>, StorageError> {
     debug_assert_eq!(stores.partitions().count(), archive.folder().partitions());
     let own: Vec<u16> = stores.partitions().of_shard(shard).map(|it| it as u16).collect();
@@ -72,7 +73,7 @@ pub fn recover(
     }
     let mut reader = Reader::new(own.iter().map(|it| (*it, checkpoint.last(*it))));
     for log in logs {
-        let end = reader.log((&log.stored, &*log.open()?), &mut |header, changes, offset| {
+        let end = reader.log(&log.stored, &*log.open()?, &mut |header, changes, offset| {
             apply(stores.at(header.partition.into()), changes)?;
             Ok(archive.add((header.partition, header.index), changes, (&log, offset))?)
         })?;

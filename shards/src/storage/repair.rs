@@ -203,8 +203,7 @@ fn salvage_all(
     remains.damages.extend(damage.map(Damage::from));
     let (unfinished, count) = (target.join(UNFINISHED), folder.partitions());
     // Stored hashes need the same seed.
-    let new =
-        Folder::open(&unfinished, count, (folder.created_ms(), [random()[0], folder.seed()]))?;
+    let new = Folder::open(&unfinished, count, folder.created_ms(), [random()[0], folder.seed()])?;
     new.create(BACKUP_MARK, &[])?;
     let archive = Archive::open(Arc::new(new), FileSizes::default())?;
     let mut writer = CheckpointWriter::create(&archive, (ALL, count), (1, 1))?;
@@ -294,7 +293,7 @@ fn write(
     let mut add = |mut changes: &[u8]| {
         while !changes.is_empty() && store.queues() > 0 {
             let mut filled = Vec::new();
-            let used = fill_in(changes, (&mut filled, PART_BYTES), |run, out| {
+            let used = fill_in(changes, &mut filled, PART_BYTES, |run, out| {
                 let read = read_run(places, run, &mut last, out).map_err(|it| failed = Some(it));
                 read.ok().flatten().ok_or(Rejection::malformed("a payload has no place"))
             });

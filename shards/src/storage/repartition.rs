@@ -59,7 +59,7 @@ fn write_converted(archive: &Arc<Archive>, partitions: usize) -> Result<(), Stor
     let folder = archive.folder();
     let config = scratch_config(0, folder.seed());
     let mut stores = Stores::new(Partitions::new(folder.partitions(), 1), 0, config);
-    recover(archive, 0, (&mut stores, &Progress::default()))?;
+    recover(archive, 0, &mut stores, &Progress::default())?;
     drop(stores);
     Checkpointing::write_all(archive, config)?;
     let state = archive.checkpoint();

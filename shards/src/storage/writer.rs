@@ -132,7 +132,8 @@ impl CheckpointWriter {
     /// each shard's partitions get a thread.
     pub fn add_replayed(
         &mut self,
-        (before, config): (&Checkpoint, StoreConfig),
+        before: &Checkpoint,
+        config: StoreConfig,
         blocks: &[usize],
         bytes: u64,
         read: impl Fn(usize, usize, &mut Vec<u8>) -> Result<(), StorageError> + Sync,
@@ -188,14 +189,15 @@ impl CheckpointWriter {
     /// Adds the state of each partition after a checkpoint and its abstracts up to an entry.
     pub fn add_abstracts(
         &mut self,
-        (before, config): (&Checkpoint, StoreConfig),
+        before: &Checkpoint,
+        config: StoreConfig,
         abstracts: &[Abstracts],
         last: &[u64],
     ) -> Result<(), StorageError> {
         let bytes = abstracts.iter().map(Abstracts::bytes).sum::<usize>() as u64;
         let blocks = Vec::from_iter(abstracts.iter().map(Abstracts::chunks));
-        self.add_replayed((before, config), &blocks, bytes, |at, chunk, out| {
-            abstracts[at].read(chunk, (before.last(at as u16), last[at]), out);
+        self.add_replayed(before, config, &blocks, bytes, |at, chunk, out| {
+            abstracts[at].read(chunk, before.last(at as u16), last[at], out);
             Ok(())
         })
     }
@@ -305,7 +307,7 @@ impl CheckpointWriter {
         }
         let published = self.file.finish(&self.archive).and_then(|stored| {
             let file = self.archive.register(DataFile::new(stored, None));
-            Checkpoint::written(&file, (contents, all.clone()))
+            Checkpoint::written(&file, contents, all.clone())
         });
         // If the checkpoint has its name, a start needs its payloads although this has failed.
         let checkpoint = Arc::new(published.inspect_err(|_| self.file.keep_if_named(all))?);

@@ -343,7 +343,8 @@ impl Gate {
     /// a name for the audit log, also needs the permission to administer all queues.
     pub fn check_cluster(
         &self,
-        (user, address): (UserId, Option<IpAddr>),
+        user: UserId,
+        address: Option<IpAddr>,
         change: Option<&'static str>,
     ) -> Result<(), Rejection> {
         let may_see = self.check(user, Some(Permission::Operate), "");

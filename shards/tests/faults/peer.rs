@@ -62,7 +62,7 @@ impl Peer {
 
     /// Declares a queue of this shard, of two.
     pub fn declare_on(&mut self, shard: usize, name: &str) -> QueueId {
-        self.declare(&name_on((shard, 2), name))
+        self.declare(&name_on(shard, 2, name))
     }
 
     /// Asserts that the plane says goodbye with this code, and ends the connection.

@@ -61,7 +61,7 @@ fn settle(peer: &mut Peer, kind: Kind, place: (QueueId, LeaseId)) -> Settlement 
 
 /// Declares a queue of this shard, of two; its name and its id.
 fn declare(peer: &mut Peer, shard: usize, options: QueueOptions) -> (String, QueueId) {
-    let (name, options) = (name_on((shard, 2), "work"), Some(options));
+    let (name, options) = (name_on(shard, 2, "work"), Some(options));
     match peer.ask(Request::Declare { name: &name, options }).reply() {
         Reply::Declared { queue, .. } => (name.clone(), queue),
         other => panic!("{other:?}"),

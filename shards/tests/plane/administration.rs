@@ -32,7 +32,7 @@ fn browse_in(state: MessageState, peer: &mut Peer, queue: QueueId) -> Vec<u64> {
     }
 }
 
-fn pause(peer: &mut Peer, queue: QueueId, (puts, takes): (bool, bool)) {
+fn pause(peer: &mut Peer, queue: QueueId, puts: bool, takes: bool) {
     let received = peer.ask(Request::Pause { queue, puts, takes });
     assert!(matches!(received.reply(), Reply::Done), "{received:?}");
 }
@@ -42,7 +42,7 @@ fn messages_are_shown_and_removed_on_any_shard() {
     let plane = plane(2);
     for peer in &mut peers(&plane) {
         for shard in [0, 1] {
-            let queue = peer.declare(&name_on((shard, 2), "shown"));
+            let queue = peer.declare(&name_on(shard, 2, "shown"));
             let first = peer.put(queue, &[b"one", b"two", b"three", b"four", b"five"]);
             let all: Vec<_> = (first..first + 5).collect();
             assert_eq!(browse(peer, queue), all);
@@ -67,8 +67,8 @@ fn a_queue_is_renamed_within_its_shard() {
     let plane = plane(2);
     for peer in &mut peers(&plane) {
         for shard in [0, 1] {
-            let queue = peer.declare(&name_on((shard, 2), "before"));
-            let (here, there) = (name_on((shard, 2), "after"), name_on((1 - shard, 2), "after"));
+            let queue = peer.declare(&name_on(shard, 2, "before"));
+            let (here, there) = (name_on(shard, 2, "after"), name_on(1 - shard, 2, "after"));
             let refused = peer.ask(Request::Rename { queue, name: &there });
             assert_eq!(refused.code(), Code::OtherShard);
             let renamed = peer.ask(Request::Rename { queue, name: &here });
@@ -88,7 +88,7 @@ fn a_pause_stops_every_part() {
     for peer in &mut peers {
         peer.put(queue, &[b"message"]);
     }
-    pause(&mut peers[1], queue, (true, true));
+    pause(&mut peers[1], queue, true, true);
     let bytes = crate::peer::batch(&[b"late"]);
     for peer in &mut peers {
         let records = Records::parse(&bytes, 1).expect("a record");
@@ -96,7 +96,7 @@ fn a_pause_stops_every_part() {
         assert_eq!(put.code(), Code::Paused);
         assert!(peer.take(queue, 1).payloads.is_empty());
     }
-    pause(&mut peers[2], queue, (false, false));
+    pause(&mut peers[2], queue, false, false);
     for peer in &mut peers {
         assert_eq!(peer.take(queue, 1).payloads.len(), 1);
     }
@@ -107,7 +107,7 @@ fn a_queue_is_spread_later_and_further() {
     let plane = plane(4);
     let mut peers = peers(&plane);
     for asker in 0..4 {
-        let name = name_on((1, 4), &format!("grown-{asker}"));
+        let name = name_on(1, 4, &format!("grown-{asker}"));
         let queue = peers[asker].declare(&name);
         peers[asker].put(queue, &[b"before"]);
         for (spread, parts) in [(2, 2), (3, 3), (9, 4)] {
@@ -148,7 +148,7 @@ fn a_queue_that_goes_by_itself_takes_its_bindings_with_it() {
     let mut peers = peers(&plane);
     let options = QueueOptions { idle_ms: 100, ..QueueOptions::default() };
     for shard in [0, 1] {
-        let name = name_on((shard, 2), "idle");
+        let name = name_on(shard, 2, "idle");
         let request = Request::Declare { name: &name, options: Some(options) };
         let Reply::Declared { queue, .. } = peers[1].ask(request).reply() else {
             panic!("declared")

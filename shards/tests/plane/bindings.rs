@@ -42,7 +42,7 @@ fn what_is_published_on_any_shard_lands_in_every_queue_that_is_bound() {
         let plane = plane(shards);
         let mut peers: Vec<_> = routes(&plane).iter().map(|at| Peer::connect(*at)).collect();
         let queues: Vec<_> =
-            (0..shards).map(|shard| peers[0].declare(&name_on((shard, shards), "bound"))).collect();
+            (0..shards).map(|shard| peers[0].declare(&name_on(shard, shards, "bound"))).collect();
         for (number, queue) in queues.iter().enumerate() {
             assert_eq!(
                 publish(&mut peers[0], "orders.new", b"x"),
@@ -82,7 +82,7 @@ fn a_publish_sees_the_bindings_that_its_connection_asked_for_before() {
     for route in routes(&plane) {
         let mut peer = Peer::connect(route);
         for shard in [0, 1] {
-            let queue = peer.declare(&name_on((shard, 2), "pipelined"));
+            let queue = peer.declare(&name_on(shard, 2, "pipelined"));
             for _ in 0..50 {
                 peer.send(Request::Bind(Binding { queue, pattern }));
                 peer.send(publish);
@@ -103,7 +103,7 @@ fn a_queue_that_is_deleted_takes_its_bindings_with_it() {
     let mut peers: Vec<_> = routes(&plane).iter().map(|at| Peer::connect(*at)).collect();
     for shard in [0, 1] {
         for asker in [0, 1] {
-            let queue = peers[asker].declare(&name_on((shard, 2), "short-lived"));
+            let queue = peers[asker].declare(&name_on(shard, 2, "short-lived"));
             assert!(bind(&mut peers[asker], queue, ">") && bind(&mut peers[asker], queue, "a.*"));
             assert_eq!(publish(&mut peers[1 - asker], "a.b", b"once"), (1, 1, 0));
             let removed = peers[asker].ask(Request::Delete { queue });
@@ -125,10 +125,10 @@ fn a_queue_that_is_deleted_takes_its_bindings_with_it() {
 fn a_queue_that_refuses_does_not_stop_the_others() {
     let plane = plane(2);
     let mut peer = Peer::connect(plane.address());
-    let open = peer.declare(&name_on((0, 2), "open"));
+    let open = peer.declare(&name_on(0, 2, "open"));
     let options = ringway_protocol::QueueOptions { messages_max: 1, ..Default::default() };
     for shard in [0, 1] {
-        let name = name_on((shard, 2), "full");
+        let name = name_on(shard, 2, "full");
         let Reply::Declared { queue, .. } =
             peer.ask(Request::Declare { name: &name, options: Some(options) }).reply()
         else {
@@ -146,7 +146,7 @@ fn a_queue_that_refuses_does_not_stop_the_others() {
 fn bindings_are_listed_page_by_page_on_every_shard_alike() {
     let plane = plane(2);
     let mut peers: Vec<_> = routes(&plane).iter().map(|at| Peer::connect(*at)).collect();
-    let queues = [0, 1].map(|shard| peers[0].declare(&name_on((shard, 2), "listed")));
+    let queues = [0, 1].map(|shard| peers[0].declare(&name_on(shard, 2, "listed")));
     for number in 0..10 {
         assert!(bind(&mut peers[number % 2], queues[number / 5], &format!("token.{number}.>")));
     }

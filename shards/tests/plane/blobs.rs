@@ -31,12 +31,12 @@ pub fn upload(peer: &mut Peer, queue: QueueId, bytes: &[u8]) -> BlobId {
     let (first, rest) = bytes.split_at(CHUNK.min(bytes.len()));
     let begun = Upload { queue, blob: BlobId::NONE, offset: 0, total, bytes: first };
     let (blob, _) = uploaded(&peer.ask(Request::Upload(begun)));
-    go_on(peer, queue, blob, (rest, first.len() as u64));
+    go_on(peer, queue, blob, rest, first.len() as u64);
     blob
 }
 
 /// Uploads what is left of a blob, from an offset on.
-fn go_on(peer: &mut Peer, queue: QueueId, blob: BlobId, (rest, offset): (&[u8], u64)) {
+fn go_on(peer: &mut Peer, queue: QueueId, blob: BlobId, rest: &[u8], offset: u64) {
     for part in rest.chunks(16 * CHUNK) {
         let from = offset + (part.as_ptr() as u64 - rest.as_ptr() as u64);
         for (number, bytes) in part.chunks(CHUNK).enumerate() {
@@ -104,7 +104,7 @@ fn five_mebibytes_go_through_a_queue_and_leave_nothing() {
     let (plane, content) = (plane(2), content(LENGTH));
     for (from, to) in [(0, 0), (0, 1), (1, 0)] {
         let mut peer = Peer::connect(routes(&plane)[from]);
-        let queue = peer.declare(&name_on((to, 2), "long"));
+        let queue = peer.declare(&name_on(to, 2, "long"));
         let before = held(&mut peer, queue);
         let blob = upload(&mut peer, queue, &content);
         assert!((LENGTH as u64..LENGTH as u64 + 4096).contains(&held(&mut peer, queue)));
@@ -124,7 +124,7 @@ fn five_mebibytes_go_through_a_queue_and_leave_nothing() {
 fn an_interrupted_upload_goes_on_over_another_connection() {
     let (plane, content) = (plane(2), content(500_000));
     let mut peer = Peer::connect(routes(&plane)[0]);
-    let queue = peer.declare(&name_on((1, 2), "broken"));
+    let queue = peer.declare(&name_on(1, 2, "broken"));
     let total = content.len() as u64;
     let first = Upload { queue, blob: BlobId::NONE, offset: 0, total, bytes: &content[..CHUNK] };
     let (blob, _) = uploaded(&peer.ask(Request::Upload(first)));
@@ -147,7 +147,7 @@ fn an_interrupted_upload_goes_on_over_another_connection() {
     assert!(again.0 == blob && again.1 >= length);
     // A chunk that is there in part is repeated as a whole.
     let from = again.1 as usize / CHUNK * CHUNK;
-    go_on(&mut peer, queue, blob, (&content[from..], from as u64));
+    go_on(&mut peer, queue, blob, &content[from..], from as u64);
     assert_eq!(put(&mut peer, queue, blob, total).code(), Code::Ok);
     assert!(download(&mut peer, queue, blob, total) == content);
 }
@@ -156,8 +156,8 @@ fn an_interrupted_upload_goes_on_over_another_connection() {
 fn a_put_names_what_is_there_whole_and_on_its_shard() {
     let plane = plane(2);
     let mut peer = Peer::connect(plane.address());
-    let here = peer.declare(&name_on((0, 2), "here"));
-    let there = peer.declare(&name_on((1, 2), "there"));
+    let here = peer.declare(&name_on(0, 2, "here"));
+    let there = peer.declare(&name_on(1, 2, "there"));
     let blob = upload(&mut peer, here, &content(70_000));
     let unknown = BlobId::new(blob.generation() + 1, 0, blob.slot());
     assert_eq!(put(&mut peer, here, unknown, 70_000).code(), Code::NoSuchBlob);
@@ -182,7 +182,7 @@ fn a_published_blob_reaches_the_queues_of_its_shard() {
     let plane = plane(2);
     let mut peer = Peer::connect(plane.address());
     let queues = [(0, "a"), (0, "b"), (1, "c")].map(|(shard, stem)| {
-        let queue = peer.declare(&name_on((shard, 2), stem));
+        let queue = peer.declare(&name_on(shard, 2, stem));
         let pattern = Pattern::new("long.*").expect("a valid pattern");
         peer.ask(Request::Bind(Binding { queue, pattern }));
         queue
@@ -213,7 +213,7 @@ fn full_queues_and_spread_ones_refuse_an_upload() {
         other => panic!("{other:?}"),
     };
     let small = QueueOptions { bytes_max: 2 << 20, ..QueueOptions::default() };
-    let small = declare(&name_on((0, 2), "small"), small);
+    let small = declare(&name_on(0, 2, "small"), small);
     let spread = declare("wide", QueueOptions { spread: 2, ..QueueOptions::default() });
     let mut begin = |queue, total| {
         let begun = Upload { queue, blob: BlobId::NONE, offset: 0, total, bytes: b"begins" };
@@ -230,7 +230,7 @@ fn full_queues_and_spread_ones_refuse_an_upload() {
 fn a_dead_letter_keeps_its_blob_until_its_queue_goes() {
     let plane = plane(2);
     let mut peer = Peer::connect(routes(&plane)[0]);
-    let name = name_on((1, 2), "fails");
+    let name = name_on(1, 2, "fails");
     let queue = peer.declare(&name);
     let blob = upload(&mut peer, queue, &content(300_000));
     assert_eq!(put(&mut peer, queue, blob, 300_000).code(), Code::Ok);

@@ -43,7 +43,7 @@ fn only_who_may_take_a_long_message_can_read_it() {
     for shard in 0..2 {
         let plane = guarded();
         let declare = |peer: &mut Peer, stem: &str| -> QueueId {
-            peer.declare(&name_on((shard, 2), &format!("{stem}/queue")))
+            peer.declare(&name_on(shard, 2, &format!("{stem}/queue")))
         };
         let [mut owner, mut other, mut reader] =
             ["owner", "other", "reader"].map(|user| connect(&plane, user));
@@ -73,8 +73,8 @@ fn a_publish_cannot_copy_a_long_message_of_others() {
     use ringway_protocol::request::Binding;
     let plane = guarded();
     let [mut owner, mut other] = ["owner", "other"].map(|user| connect(&plane, user));
-    let own = owner.declare(&name_on((0, 2), "owner/queue"));
-    let foreign = other.declare(&name_on((0, 2), "other/queue"));
+    let own = owner.declare(&name_on(0, 2, "owner/queue"));
+    let foreign = other.declare(&name_on(0, 2, "other/queue"));
     let pattern = Pattern::new("other.*").expect("a valid pattern");
     let bound = other.ask(Request::Bind(Binding { queue: foreign, pattern }));
     assert_eq!(bound.code(), Code::Ok);

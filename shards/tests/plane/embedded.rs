@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// A queue of each shard.
 fn queues(peer: &mut Peer, shards: usize) -> Vec<QueueId> {
-    (0..shards).map(|shard| peer.declare(&name_on((shard, shards), "queue"))).collect()
+    (0..shards).map(|shard| peer.declare(&name_on(shard, shards, "queue"))).collect()
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn the_caller_of_a_thread_gets_the_error_or_an_empty_result() {
     let stopper = pool.stopper();
     let work = |job: &Job<'_>| if job.payload() == b"bad" { Err("no luck") } else { Ok(()) };
     let mut call = |(shard, payload): (usize, &str)| {
-        let (name, mut bytes) = (name_on((shard, 2), "answers"), Vec::new());
+        let (name, mut bytes) = (name_on(shard, 2, "answers"), Vec::new());
         let headers = [(record::REPLY_TO, name.as_bytes()), (record::PARTS, b"1")];
         let headers = headers.map(|(name, value)| Attribute::Header { name, value });
         record::write(&mut bytes, &headers, payload.as_bytes());

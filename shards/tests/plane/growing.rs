@@ -40,7 +40,7 @@ fn delete_group(peer: &mut Peer, queue: QueueId, name: &str) {
 }
 
 /// Gives messages of a lease back: at once, or as dead letters.
-fn nack(peer: &mut Peer, (queue, lease): (QueueId, LeaseId), count: u32) {
+fn nack(peer: &mut Peer, queue: QueueId, lease: LeaseId, count: u32) {
     let (mut request, number) = (Vec::new(), peer.number());
     let all = [Range { first: 0, count }];
     let delay = ringway_protocol::request::DEAD_LETTER;
@@ -55,7 +55,7 @@ fn groups_and_pauses_go_along() {
     let plane = plane(3);
     let mut peers = peers(&plane);
     for asker in 0..3 {
-        let name = name_on((1, 3), &format!("along-{asker}"));
+        let name = name_on(1, 3, &format!("along-{asker}"));
         let queue = peers[asker].declare(&name);
         let brief = group(&mut peers[0], queue, "brief", GroupFlags::default());
         let old = group(&mut peers[1], queue, "old", GroupFlags::default());
@@ -94,7 +94,7 @@ fn groups_and_pauses_go_along() {
 fn many_spread_one_queue_at_once() {
     let plane = plane(4);
     for round in 0..20 {
-        let name = name_on((round % 4, 4), &format!("race-{round}"));
+        let name = name_on(round % 4, 4, &format!("race-{round}"));
         let queue = Peer::connect(plane.address()).declare(&name);
         std::thread::scope(|scope| {
             for number in 0..6_usize {
@@ -139,7 +139,7 @@ fn who_waited_is_told_to_ask_again() {
     let plane = plane(3);
     let mut peers = peers(&plane);
     for waiter in 0..3 {
-        let queue = peers[0].declare(&name_on((1, 3), &format!("waited-{waiter}")));
+        let queue = peers[0].declare(&name_on(1, 3, &format!("waited-{waiter}")));
         for parts in [2, 3] {
             let mut peer = Peer::connect(routes(&plane)[waiter]);
             let made = peer.ask(Request::Subscribe(subscribe(queue, 2)));
@@ -174,7 +174,7 @@ fn what_cannot_be_spread_is_refused_and_nothing_is_done() {
     let plane = plane(2);
     let mut peers = peers(&plane);
     for asker in 0..2 {
-        let name = name_on((1, 2), &format!("stays-{asker}"));
+        let name = name_on(1, 2, &format!("stays-{asker}"));
         let before = QueueOptions { dedup_ms: 60_000, ..QueueOptions::default() };
         let declared = peers[0].ask(Request::Declare { name: &name, options: Some(before) });
         let Reply::Declared { queue, .. } = declared.reply() else { panic!("{declared:?}") };
@@ -201,7 +201,7 @@ fn what_cannot_be_spread_is_refused_and_nothing_is_done() {
 fn a_purge_sees_the_puts_that_its_connection_sent_before() {
     let plane = plane(3);
     let mut peers = peers(&plane);
-    let name = name_on((0, 3), "overtaken");
+    let name = name_on(0, 3, "overtaken");
     let queue = declare(&mut peers[0], &name, 3, SpreadOrder::PerKey);
     for peer in &mut peers {
         for round in 0..300 {
@@ -256,7 +256,7 @@ fn a_filter_looks_through_every_part() {
 fn dead_letters_that_were_deleted_are_made_again_where_everybody_finds_them() {
     let plane = plane(3);
     let mut peers = peers(&plane);
-    let name = name_on((0, 3), "mortal");
+    let name = name_on(0, 3, "mortal");
     let dead_letters = format!("{name}.dead");
     let queue = declare(&mut peers[0], &name, 3, SpreadOrder::Relaxed);
     for shard in [1, 2, 0] {
@@ -264,7 +264,7 @@ fn dead_letters_that_were_deleted_are_made_again_where_everybody_finds_them() {
         peers[0].ask(Request::Delete { queue: dead });
         peers[shard].put(queue, &[b"poison"]);
         let lease = peers[shard].take(queue, 1).lease;
-        nack(&mut peers[shard], (queue, lease), 1);
+        nack(&mut peers[shard], queue, lease, 1);
         within(&format!("a dead letter of shard {shard}"), Duration::from_secs(15), || {
             let opened = peers[0].ask(Request::Open { name: &dead_letters });
             let Reply::Opened { queue: dead } = opened.reply() else { return false };
@@ -277,7 +277,7 @@ fn dead_letters_that_were_deleted_are_made_again_where_everybody_finds_them() {
 fn dead_letters_that_are_wider_stay_so() {
     let plane = plane(3);
     let mut peers = peers(&plane);
-    let name = name_on((0, 3), "narrow");
+    let name = name_on(0, 3, "narrow");
     let dead_letters = format!("{name}.dead");
     let wide = QueueOptions { spread: 3, deliveries_max: 0, ..QueueOptions::default() };
     let made = peers[0].ask(Request::Declare { name: &dead_letters, options: Some(wide) });
@@ -296,7 +296,7 @@ fn dead_letters_that_are_wider_stay_so() {
 fn a_part_is_not_administered_alone() {
     let plane = plane(2);
     let mut peers = peers(&plane);
-    let name = name_on((0, 2), "whole");
+    let name = name_on(0, 2, "whole");
     let queue = declare(&mut peers[0], &name, 2, SpreadOrder::Relaxed);
     let part = QueueId::new(queue.incarnation(), 1, queue.slot() as u32);
     let subscription = SubscriptionId::new(1, 1, 0);
@@ -327,11 +327,11 @@ fn dead_letters_come_back_to_a_queue_that_has_another_name() {
     let plane = plane(2);
     let mut peers = peers(&plane);
     for shard in 0..2 {
-        let [before, after] = ["before", "after"].map(|stem| name_on((shard, 2), stem));
+        let [before, after] = ["before", "after"].map(|stem| name_on(shard, 2, stem));
         let queue = peers[0].declare(&before);
         peers[1].put(queue, &[b"poison"]);
         let lease = peers[1].take(queue, 1).lease;
-        nack(&mut peers[1], (queue, lease), 1);
+        nack(&mut peers[1], queue, lease, 1);
         assert_eq!(peers[0].ask(Request::Rename { queue, name: &after }).code(), Code::Ok);
         let gone = peers[0].ask(Request::Open { name: &format!("{before}.dead") });
         assert_eq!(gone.code(), Code::NoSuchQueue, "they are those of the new name");

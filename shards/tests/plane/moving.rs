@@ -53,8 +53,8 @@ fn messages_move_between_any_two_shards_in_order() {
     for route in routes(&plane) {
         let mut peer = Peer::connect(route);
         for (source, target) in (0..9).map(|pair| (pair % 3, pair / 3)) {
-            let from = peer.declare(&name_on((source, SHARDS), "from"));
-            let to = peer.declare(&name_on((target, SHARDS), "to"));
+            let from = peer.declare(&name_on(source, SHARDS, "from"));
+            let to = peer.declare(&name_on(target, SHARDS, "to"));
             let payloads: Vec<_> = (0..1500_u32).map(u32::to_le_bytes).collect();
             let payloads: Vec<_> = payloads.iter().map(|payload| &payload[..]).collect();
             peer.put(from, &payloads);
@@ -79,9 +79,9 @@ fn what_the_target_refuses_stays_as_if_it_had_not_been_touched() {
     let plane = plane(2);
     let mut peer = Peer::connect(routes(&plane)[0]);
     for (source, target) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
-        let from = peer.declare(&name_on((source, 2), "stays"));
+        let from = peer.declare(&name_on(source, 2, "stays"));
         let options = QueueOptions { messages_max: 2, ..QueueOptions::default() };
-        let name = name_on((target, 2), "small");
+        let name = name_on(target, 2, "small");
         let request = Request::Declare { name: &name, options: Some(options) };
         let Reply::Declared { queue: to, .. } = peer.ask(request).reply() else {
             panic!("declared");
@@ -110,8 +110,8 @@ fn a_filter_moves_only_what_carries_the_header() {
     let plane = plane(2);
     let mut peer = Peer::connect(routes(&plane)[1]);
     for (source, target) in [(0, 0), (0, 1), (1, 0)] {
-        let from = peer.declare(&name_on((source, 2), "mixed"));
-        let to = peer.declare(&name_on((target, 2), "sorted"));
+        let from = peer.declare(&name_on(source, 2, "mixed"));
+        let to = peer.declare(&name_on(target, 2, "sorted"));
         for number in 0..20_u8 {
             let color = if number % 3 == 0 { "red" } else { "blue" };
             put(&mut peer, from, &[("color", color)], &[number]);
@@ -132,9 +132,9 @@ fn a_redrive_brings_each_message_to_the_queue_that_it_names() {
     let plane = plane(2);
     let mut peer = Peer::connect(routes(&plane)[0]);
     for source in [0, 1] {
-        let names = [0, 1].map(|shard| name_on((shard, 2), "origin"));
+        let names = [0, 1].map(|shard| name_on(shard, 2, "origin"));
         let origins = [&names[0], &names[1]].map(|name| peer.declare(name));
-        let dead = peer.declare(&name_on((source, 2), "dead-letters"));
+        let dead = peer.declare(&name_on(source, 2, "dead-letters"));
         for number in 0..10_u8 {
             let name = &names[usize::from(number % 2)];
             let headers = [("ringway-queue", &**name), ("ringway-reason", "expired"), ("a", "b")];
@@ -169,8 +169,8 @@ fn a_redrive_brings_each_message_to_the_queue_that_it_names() {
 fn a_connection_that_is_gone_loses_nothing_that_it_moved() {
     let plane = plane(2);
     let mut watcher = Peer::connect(plane.address());
-    let from = watcher.declare(&name_on((0, 2), "left"));
-    let to = watcher.declare(&name_on((1, 2), "taken"));
+    let from = watcher.declare(&name_on(0, 2, "left"));
+    let to = watcher.declare(&name_on(1, 2, "taken"));
     for round in 0..20 {
         watcher.put(from, &[b"one", b"two", b"three"]);
         let mut peer = Peer::connect(routes(&plane)[round % 2]);

@@ -24,7 +24,7 @@ pub fn plane(shards: usize) -> Plane {
 }
 
 /// A name that belongs to a shard, of so many.
-pub fn name_on((shard, shards): (usize, usize), stem: &str) -> String {
+pub fn name_on(shard: usize, shards: usize, stem: &str) -> String {
     let mut names = (0..).map(|number| format!("{stem}-{number}"));
     names.find(|name| partition_of(name, shards) == shard).expect("a hash reaches every shard")
 }

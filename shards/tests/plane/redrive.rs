@@ -86,7 +86,7 @@ fn a_redrive_is_for_the_group_that_failed_on_any_shard() {
     let plane = plane(2);
     for peer in &mut peers(&plane) {
         for shard in [0, 1] {
-            let name = name_on((shard, 2), "orders");
+            let name = name_on(shard, 2, "orders");
             let queue = peer.declare(&name);
             check(peer, queue, &format!("{name}.dead"), None);
             peer.ask(Request::Delete { queue });
@@ -113,8 +113,8 @@ fn a_redrive_of_a_spread_queue_is_for_the_group_that_failed() {
 fn dead_letters_on_another_shard_find_their_group() {
     let plane = plane(2);
     let mut peer = Peer::connect(plane.address());
-    let name = name_on((0, 2), "orders");
-    let (queue, away) = (peer.declare(&name), peer.declare(&name_on((1, 2), "away")));
+    let name = name_on(0, 2, "orders");
+    let (queue, away) = (peer.declare(&name), peer.declare(&name_on(1, 2, "away")));
     let audit = make_group(&mut peer, queue, "audit");
     peer.put(queue, &[b"one", b"two"]);
     assert_eq!(drain(&mut peer, queue, GroupId::DEFAULT).len(), 2);

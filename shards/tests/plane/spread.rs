@@ -59,7 +59,7 @@ fn puts_stay_on_the_own_shard_and_takes_find_all_of_them() {
     let plane = plane(SHARDS);
     let mut peers = peers(&plane);
     for home in 0..SHARDS {
-        let name = name_on((home, SHARDS), "spread");
+        let name = name_on(home, SHARDS, "spread");
         let queue = declare(&mut peers[(home + 1) % SHARDS], &name, 3, SpreadOrder::Relaxed);
         assert_eq!(queue.partition(), home);
         assert_eq!(declare(&mut peers[home], &name, 3, SpreadOrder::Relaxed), queue, "again");
@@ -257,7 +257,7 @@ fn messages_of_one_key_keep_their_order_on_their_part() {
 fn what_concerns_all_parts_is_done_on_all_parts() {
     let plane = plane(3);
     let mut peers = peers(&plane);
-    let name = name_on((1, 3), "whole");
+    let name = name_on(1, 3, "whole");
     let queue = declare(&mut peers[0], &name, 3, SpreadOrder::Relaxed);
     for asker in 0..3 {
         for peer in &mut peers {
@@ -326,7 +326,7 @@ fn a_deleted_queue_is_gone_from_every_shard() {
     let plane = plane(3);
     let mut peers = peers(&plane);
     for asker in 0..3 {
-        let name = name_on((1, 3), "brief");
+        let name = name_on(1, 3, "brief");
         let queue = declare(&mut peers[asker], &name, 2, SpreadOrder::Relaxed);
         for peer in &mut peers {
             peer.put(queue, &[b"message"]);
@@ -348,7 +348,7 @@ fn a_conflicting_declaration_is_refused_and_a_plain_one_finds_the_queue() {
     let plane = plane(2);
     let mut peers = peers(&plane);
     for shard in [0, 1] {
-        let name = name_on((shard, 2), "declared");
+        let name = name_on(shard, 2, "declared");
         let queue = declare(&mut peers[0], &name, 2, SpreadOrder::Relaxed);
         let options =
             QueueOptions { spread: 2, spread_order: SpreadOrder::PerKey, ..Default::default() };

@@ -69,7 +69,7 @@ fn what_is_published_reaches_spread_queues_once() {
     let queues = [
         declare(&mut peers[0], "relaxed", 3, SpreadOrder::Relaxed),
         declare(&mut peers[1], "per-key", 2, SpreadOrder::PerKey),
-        peers[2].declare(&name_on((0, 3), "plain")),
+        peers[2].declare(&name_on(0, 3, "plain")),
     ];
     for (number, queue) in queues.into_iter().enumerate() {
         let pattern = Pattern::new("news.*").expect("a valid pattern");

@@ -25,7 +25,7 @@ enum Way {
 
 /// Starts a plane with a queue on its first shard.
 fn start(options: QueueOptions, way: Way) -> (Plane, Peer, QueueId) {
-    let (plane, name) = (plane(2), &name_on((0, 2), "jobs"));
+    let (plane, name) = (plane(2), &name_on(0, 2, "jobs"));
     let mut peer = Peer::connect(routes(&plane)[usize::from(way == Way::Forwarded)]);
     let declared = peer.ask(Request::Declare { name, options: Some(options) });
     let Reply::Declared { queue, .. } = declared.reply() else { panic!("{declared:?}") };
@@ -36,7 +36,7 @@ fn start(options: QueueOptions, way: Way) -> (Plane, Peer, QueueId) {
 /// outcomes, and what the queue holds afterwards.
 fn outcomes(options: QueueOptions, way: Way) -> (Vec<Outcome>, Vec<Vec<u8>>) {
     let (_plane, mut peer, queue) = start(options, way);
-    let (other, first) = (peer.declare(&name_on((0, 2), "other")), peer.put(queue, &[b"first"]));
+    let (other, first) = (peer.declare(&name_on(0, 2, "other")), peer.put(queue, &[b"first"]));
     let (mut bytes, mut replies) = (Vec::new(), Vec::new());
     for number in 0..600_u32 {
         let length = if number % 97 == 96 { 2_000 } else { number as usize % 50 };

@@ -34,8 +34,8 @@ fn a_result_replaces_its_job_between_any_two_shards() {
     for route in routes(&plane) {
         let mut peer = Peer::connect(route);
         for (from, to) in (0..9).map(|pair| (pair % 3, pair / 3)) {
-            let jobs = peer.declare(&name_on((from, SHARDS), "jobs"));
-            let results = peer.declare(&name_on((to, SHARDS), "results"));
+            let jobs = peer.declare(&name_on(from, SHARDS, "jobs"));
+            let results = peer.declare(&name_on(to, SHARDS, "results"));
             peer.put(jobs, &[b"one", b"two"]);
             let lease = peer.take(jobs, 2).lease;
             send(&mut peer, (jobs, lease), 0, results, b"done");
@@ -64,14 +64,14 @@ fn a_refused_put_acknowledges_nothing() {
     for route in routes(&plane) {
         let mut peer = Peer::connect(route);
         for (from, to) in [(0, 1), (1, 0)] {
-            let jobs = peer.declare(&name_on((from, 2), "jobs"));
+            let jobs = peer.declare(&name_on(from, 2, "jobs"));
             peer.put(jobs, &[b"job"]);
             let lease = peer.take(jobs, 1).lease;
             send(&mut peer, (jobs, lease), 0, QueueId::new(7, to as u8, 70), b"nowhere");
             assert_eq!(peer.next().code(), Code::NoSuchQueue);
             assert_eq!(peer.ack(jobs, lease, 1), (1, 0, 0));
             // The other way round: the put is done, the acknowledgement finds no queue.
-            let results = peer.declare(&name_on((to, 2), "results"));
+            let results = peer.declare(&name_on(to, 2, "results"));
             send(&mut peer, (QueueId::new(7, from as u8, 70), lease), 0, results, b"late");
             assert_eq!(outcome(&peer.next().reply()).0, (0, 1, 0));
             assert_eq!(peer.drain(results), [b"late".to_vec()]);
@@ -86,8 +86,8 @@ fn later_requests_of_the_connection_see_what_a_transfer_did() {
     for route in routes(&plane) {
         let mut peer = Peer::connect(route);
         for (from, to) in [(0, 1), (1, 0)] {
-            let jobs = peer.declare(&name_on((from, 2), "order"));
-            let results = peer.declare(&name_on((to, 2), "ordered"));
+            let jobs = peer.declare(&name_on(from, 2, "order"));
+            let results = peer.declare(&name_on(to, 2, "ordered"));
             for round in 0..50 {
                 peer.put(jobs, &[b"job"]);
                 let lease = peer.take(jobs, 1).lease;
@@ -113,8 +113,8 @@ fn many_transfers_at_once_are_carried_out_in_order() {
     let plane = plane(2);
     for (from, to) in [(0, 1), (1, 0)] {
         let mut peer = Peer::connect(routes(&plane)[0]);
-        let jobs = peer.declare(&name_on((from, 2), "many"));
-        let results = peer.declare(&name_on((to, 2), "many-results"));
+        let jobs = peer.declare(&name_on(from, 2, "many"));
+        let results = peer.declare(&name_on(to, 2, "many-results"));
         let payloads = vec![&b"job"[..]; JOBS as usize];
         peer.put(jobs, &payloads);
         let lease = peer.take(jobs, JOBS).lease;
@@ -136,8 +136,8 @@ fn a_connection_that_is_gone_ends_no_transfer() {
     const ROUNDS: usize = 30;
     let plane = plane(2);
     let mut watcher = Peer::connect(plane.address());
-    let jobs = watcher.declare(&name_on((0, 2), "left"));
-    let results = watcher.declare(&name_on((1, 2), "left-results"));
+    let jobs = watcher.declare(&name_on(0, 2, "left"));
+    let results = watcher.declare(&name_on(1, 2, "left-results"));
     for round in 0..ROUNDS {
         let mut peer = Peer::connect(routes(&plane)[round % 2]);
         watcher.put(jobs, &[b"job"]);
@@ -167,8 +167,8 @@ fn a_connection_that_is_gone_ends_no_transfer() {
 fn a_plane_that_drains_takes_no_transfers() {
     let plane = plane(2);
     let mut peer = Peer::connect(routes(&plane)[0]);
-    let jobs = peer.declare(&name_on((0, 2), "drained"));
-    let results = peer.declare(&name_on((1, 2), "drained-results"));
+    let jobs = peer.declare(&name_on(0, 2, "drained"));
+    let results = peer.declare(&name_on(1, 2, "drained-results"));
     peer.put(jobs, &[b"job"]);
     let lease = peer.take(jobs, 1).lease;
     let draining = std::thread::spawn(move || plane.drain(Duration::from_secs(10), || false));
@@ -194,8 +194,8 @@ fn a_plane_that_stops_waits_for_no_answer_that_cannot_come() {
         let mut peers: Vec<_> =
             routes(&plane).iter().map(|address| Peer::connect(*address)).collect();
         for (number, peer) in peers.iter_mut().enumerate() {
-            let jobs = peer.declare(&name_on(((number + 1) % 3, 3), "stopped"));
-            let results = peer.declare(&name_on(((number + 2) % 3, 3), "stopped-results"));
+            let jobs = peer.declare(&name_on((number + 1) % 3, 3, "stopped"));
+            let results = peer.declare(&name_on((number + 2) % 3, 3, "stopped-results"));
             peer.put(jobs, &vec![&b"job"[..]; 200]);
             let lease = peer.take(jobs, 200).lease;
             for job in 0..200 {
@@ -217,8 +217,8 @@ fn neither_a_transfer_nor_a_publish_waits_for_room() {
     for route in routes(&plane) {
         let mut peer = Peer::connect(route);
         for (from, to) in (0..4).map(|pair| (pair % 2, pair / 2)) {
-            let jobs = peer.declare(&name_on((from, 2), "held"));
-            let name = name_on((to, 2), "held-results");
+            let jobs = peer.declare(&name_on(from, 2, "held"));
+            let name = name_on(to, 2, "held-results");
             let full_policy = FullPolicy::Hold;
             let options = QueueOptions { messages_max: 1, full_policy, ..QueueOptions::default() };
             let request = Request::Declare { name: &name, options: Some(options) };

@@ -51,10 +51,10 @@ fn steps_run_between_any_two_shards() {
         let plane = plane(shards);
         let mut peer = Peer::connect(plane.address());
         for (flow, step) in (0..shards * shards).map(|pair| (pair % shards, pair / shards)) {
-            let name = format!("{}.flow", name_on((flow, shards), "order"));
+            let name = format!("{}.flow", name_on(flow, shards, "order"));
             // Over all pairs, workflow and step are on one shard or on two.
             let id = format!("{flow}/{step}");
-            let (flow, payments) = (peer.declare(&name), name_on((step, shards), "payments"));
+            let (flow, payments) = (peer.declare(&name), name_on(step, shards, "payments"));
             let define = format!(
                 "{{\"define\":\"[charge]\\nqueue='{payments}'\\n[ship]\\nqueue='{payments}'\\n\
                  after='charge'\\n\"}}"

@@ -45,7 +45,7 @@ fn a_second_server_is_refused() {
 fn a_file_of_another_directory_is_refused() {
     let [folder, other] = [(); 2].map(|()| tempfile::tempdir().expect("a temporary folder"));
     TestPlane::start(folder.path(), 1, 1).work("a job");
-    drop(Folder::open(other.path(), PARTITIONS, (0, [8, 9])).expect("it is empty"));
+    drop(Folder::open(other.path(), PARTITIONS, 0, [8, 9]).expect("it is empty"));
     TestPlane::start(other.path(), 1, 1).work("a job");
     let foreign = folder.path().join(log_name(0, 9));
     fs::copy(other.path().join(log_name(0, 1)), &foreign).expect("there is room");

@@ -15,7 +15,7 @@ use super::stage::PARTITIONS;
 
 /// Lets a reader read a log file.
 pub fn read_log(reader: &mut Reader, log: &StoredFile, apply: Apply) -> Result<(), StorageError> {
-    reader.log((log, &fs::File::open(&log.path).expect("the test's own file")), apply).map(drop)
+    reader.log(log, &fs::File::open(&log.path).expect("the test's own file"), apply).map(drop)
 }
 
 /// An entry of the log.

@@ -294,7 +294,7 @@ pub fn fast_folder() -> TempDir {
 
 /// Opens a data directory, or creates it.
 pub fn open(path: &Path) -> Result<Folder, StorageError> {
-    Folder::open(path, PARTITIONS, (1_800_000_000_000, [7, 9]))
+    Folder::open(path, PARTITIONS, 1_800_000_000_000, [7, 9])
 }
 
 type Restored = (Stores, Vec<(u16, u64)>);
@@ -308,7 +308,7 @@ pub fn open_archive(path: &Path, log_bytes: u64) -> Result<Arc<Archive>, Storage
 pub fn restore(archive: &Arc<Archive>, shard: usize, of: usize) -> Result<Restored, StorageError> {
     let partitions = Partitions::new(archive.folder().partitions(), of);
     let mut stores = Stores::new(partitions, shard, config());
-    let last = recover(archive, shard, (&mut stores, &Progress::default()))?;
+    let last = recover(archive, shard, &mut stores, &Progress::default())?;
     let (mut loader, mut disk) = (Loader::new(archive.clone(), &mut stores), TestDisk::default());
     while stores.iter().any(|store| contents_if_loaded(store, at(0)).is_none()) {
         while loader.cache().has_wants() || !loader.is_quiet() {

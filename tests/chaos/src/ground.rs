@@ -67,7 +67,7 @@ impl Recipe {
         room: &Result<Room, String>,
     ) -> Result<Server, String> {
         let data = stores.then_some(self.data.as_path());
-        Server::spawn(&self.launch.program, place, (data, &self.launch.more), room.as_ref().ok())
+        Server::spawn(&self.launch.program, place, data, &self.launch.more, room.as_ref().ok())
     }
 }
 

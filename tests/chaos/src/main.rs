@@ -294,7 +294,7 @@ fn run(settings: &Settings, seed: u64, data: &Path, report: &mut Report) -> Resu
         left -= time;
         ground.store(settings.data.is_some() || backlog.is_some() || number % 2 == 1)?;
         let until = Instant::now() + time;
-        let mut round = Round::begin(&mut ground, (seed, number, members), chance.fork())?;
+        let mut round = Round::begin(&mut ground, seed, number, members, chance.fork())?;
         let mut broken = None;
         while pause(*settings.every, &mut chance, until, &interrupted) {
             let fault = deck.draw(&mut chance);

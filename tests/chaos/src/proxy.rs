@@ -156,7 +156,8 @@ impl Way {
     /// Moves what can be moved now, at most `left` bytes, and returns how many arrived.
     fn step(
         &mut self,
-        (mut from, mut to): (&TcpStream, &TcpStream),
+        mut from: &TcpStream,
+        mut to: &TcpStream,
         Treatment { delay, piece, .. }: Treatment,
         left: usize,
     ) -> io::Result<usize> {
@@ -214,14 +215,14 @@ fn carry(client: TcpStream, server: TcpStream, treatment: Treatment, state: &Sta
         if carried >= after {
             break treatment.end.expect("it has an end").0;
         }
-        let moved = up.step((&client, &server), treatment, after - carried).and_then(|count| {
+        let moved = up.step(&client, &server, treatment, after - carried).and_then(|count| {
             let left = after - carried - count;
-            Ok(count + if left == 0 { 0 } else { down.step((&server, &client), treatment, left)? })
+            Ok(count + if left == 0 { 0 } else { down.step(&server, &client, treatment, left)? })
         });
         match moved {
             // Who leaves is followed by the other.
             Err(_) => return,
-            Ok(0) => wait(&client, &server, (&up, &down)),
+            Ok(0) => wait(&client, &server, &up, &down),
             Ok(count) => carried += count,
         }
     };
@@ -230,7 +231,7 @@ fn carry(client: TcpStream, server: TcpStream, treatment: Treatment, state: &Sta
     while !is_over()
         && match end {
             End::Close | End::Reset | End::HalfOpen => false,
-            End::Silence => up.step((&client, &server), treatment, usize::MAX).is_ok(),
+            End::Silence => up.step(&client, &server, treatment, usize::MAX).is_ok(),
             End::Standstill => !has_left(&client),
         }
     {
@@ -246,7 +247,7 @@ fn carry(client: TcpStream, server: TcpStream, treatment: Treatment, state: &Sta
     reset(server);
 }
 
-fn wait(client: &TcpStream, server: &TcpStream, (up, down): (&Way, &Way)) {
+fn wait(client: &TcpStream, server: &TcpStream, up: &Way, down: &Way) {
     let ((from_client, to_server), (from_server, to_client)) = (up.wanted(), down.wanted());
     let mut sockets = [
         PollFd::new(client, from_client | to_client),

@@ -56,7 +56,9 @@ impl<'g> Round<'g> {
     /// Makes the queues and lets the clients loose.
     pub fn begin(
         ground: &'g mut Ground,
-        (seed, number, members): (u64, u64, usize),
+        seed: u64,
+        number: u64,
+        members: usize,
         chance: Chance,
     ) -> Result<Self, String> {
         let prefix = format!("chaos/{seed}/{number}/");

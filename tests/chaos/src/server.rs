@@ -45,7 +45,8 @@ impl Server {
     pub fn spawn(
         program: &Path,
         (address, shards): (SocketAddr, u16),
-        (data, more): (Option<&Path>, &[String]),
+        data: Option<&Path>,
+        more: &[String],
         room: Option<&Room>,
     ) -> Result<Self, String> {
         let mut command = Command::new(program);

@@ -89,8 +89,7 @@ impl Program<'_> {
             Command::new(&self.program).args(["data", "backup"]).args([&self.data, &self.copy]),
         )?;
         let (place, began) = (((Ipv4Addr::LOCALHOST, 0).into(), self.shards), Instant::now());
-        let server =
-            Server::spawn(&self.program, place, (Some(&self.copy), &[]), None)?.serving()?;
+        let server = Server::spawn(&self.program, place, Some(&self.copy), &[], None)?.serving()?;
         self.starts.push(began.elapsed());
         server.number("io", "rchar:", 0)
     }

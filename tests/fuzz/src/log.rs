@@ -67,7 +67,7 @@ pub fn check(input: &[u8]) {
         assert_eq!(header.index, applied[&header.partition], "entries are counted from 1");
         Ok(())
     };
-    let read = bounded(16 * bytes.len() + (16 << 10), || reader.log((&stored, &file), &mut apply));
+    let read = bounded(16 * bytes.len() + (16 << 10), || reader.log(&stored, &file, &mut apply));
     for partition in 0..PARTITIONS {
         let count = applied.get(&partition).copied().unwrap_or(0);
         assert_eq!(reader.last(partition), count, "the last entry was applied");

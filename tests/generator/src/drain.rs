@@ -143,7 +143,7 @@ impl Drain<'_> {
         for (name, queue) in self.queues()? {
             let groups = self.resume(queue)?;
             let has_workflow =
-                name.ends_with(".flow") && self.tend_workflow((&name, queue), &mut pass)?;
+                name.ends_with(".flow") && self.tend_workflow(&name, queue, &mut pass)?;
             // A workflow consumes its default group itself.
             let mut served = 0;
             for (name, group) in groups.iter().filter(|it| !has_workflow || it.0 != "default") {
@@ -239,7 +239,7 @@ impl Drain<'_> {
 
     /// Gives instances the signals and lost messages that they wait for. Returns false if the queue
     /// has no workflow.
-    fn tend_workflow(&mut self, (name, queue): (&str, QueueId), pass: &mut Pass) -> Checked<bool> {
+    fn tend_workflow(&mut self, name: &str, queue: QueueId, pass: &mut Pass) -> Checked<bool> {
         // A workflow that is short of room lets only one instance go on, which can be on any page.
         let after = self.pages.remove(&queue).unwrap_or_default();
         let page = self.instances(queue, "running", &after)?;

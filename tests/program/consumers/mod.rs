@@ -32,7 +32,7 @@ fn fill(client: &Client) -> u64 {
 }
 
 /// Runs the consumers until the queue is empty. Returns the number of deliveries, and the errors.
-fn drain(crowd: Crowd, (client, address): (&Client, &str), count: u64) -> (u64, Vec<String>) {
+fn drain(crowd: Crowd, client: &Client, address: &str, count: u64) -> (u64, Vec<String>) {
     let (queue, began) = (client.open("backlog").expect("it is there"), Instant::now());
     let (mut numbers, mut errors) = (Vec::new(), Vec::new());
     until("the queue is empty", || {
@@ -55,7 +55,7 @@ fn on_one_host(crowd: Crowd) {
     let count = fill(&server.client());
     drop(server);
     let server = Server::start(&flags);
-    assert_eq!(drain(crowd, (&server.client(), &server.address), count), (count, Vec::new()));
+    assert_eq!(drain(crowd, &server.client(), &server.address, count), (count, Vec::new()));
 }
 
 /// A busy host can cause an election, which ends requests and repeats deliveries.
@@ -69,7 +69,7 @@ fn on_three_hosts(crowd: Crowd) {
     let address = |host: usize| &cluster.server(host % 3).address;
     let are_ready = || (0..3).all(|host| get(address(host), "/readyz").contains(" 200 "));
     until("all hosts are ready", are_ready);
-    drain(crowd, (&cluster.client(), address(cluster.leader() + 1)), count);
+    drain(crowd, &cluster.client(), address(cluster.leader() + 1), count);
     until("all hosts are still ready", are_ready);
 }
 

@@ -125,7 +125,7 @@ pub fn write_checkpoints(folder: &Path) {
     let archive = Archive::open(folder, sizes).expect("a valid directory");
     let partitions = Partitions::new(archive.folder().partitions(), 1);
     let mut stores = Stores::new(partitions, 0, store);
-    recover(&archive, 0, (&mut stores, &Progress::default())).expect("a valid directory");
+    recover(&archive, 0, &mut stores, &Progress::default()).expect("a valid directory");
     let opened = open_files(&archive, 1, store).expect("there is room");
     let (_preparing, mut checkpointing, _files) = opened;
     assert!(checkpointing.step(), "there are log files");

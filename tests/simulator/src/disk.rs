@@ -117,7 +117,7 @@ impl SimDisk {
 
     /// Completes the operation of a shard, and returns its result. It fails at this rate. If a
     /// failure is `hidden`, the shard is told that the operation has succeeded.
-    pub fn complete(&mut self, shard: usize, (rate, hidden): (Rate, bool)) -> i32 {
+    pub fn complete(&mut self, shard: usize, rate: Rate, hidden: bool) -> i32 {
         let Work { result, syncs } = self.works[shard].take().expect("it was begun");
         if self.chance.happens(rate) {
             let own = self.undo.iter_mut().filter(|undo| undo.under_way == Some(shard));

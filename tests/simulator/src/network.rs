@@ -90,7 +90,8 @@ enum ServerEnd {
 impl Network {
     /// A network for so many shards and listeners.
     pub fn new(
-        (shards, listeners): (usize, usize),
+        shards: usize,
+        listeners: usize,
         faults: Faults,
         mut chance: Chance,
         trace: Trace,

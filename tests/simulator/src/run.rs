@@ -251,7 +251,7 @@ fn run_with(
     let shards = options.shards.unwrap_or(drawn);
     // The generator prints its requests, between which all other events would be noise.
     let trace = Trace::new(options.trace && !options.requests);
-    let mut network = Network::new((shards, shards + 1), faults, chance.fork(), trace);
+    let mut network = Network::new(shards, shards + 1, faults, chance.fork(), trace);
     if let Some(canary) = options.canary.filter(|_| options.planted) {
         network.plant(canary);
     }

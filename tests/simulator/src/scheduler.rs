@@ -111,7 +111,7 @@ impl Scheduler {
         // Through narrow pipes and small buffers its appetite would not fit the steps of a run.
         let wide = faults.pipe_bytes >= WIDE_BYTES && faults.buffers[1].1 >= WIDE_BYTES;
         let glutton = wide.then(|| Glutton::new(chance.fork(), shards));
-        let worker = |_| Worker::new(chance.fork(), plans.clone(), (shards, narrowest));
+        let worker = |_| Worker::new(chance.fork(), plans.clone(), shards, narrowest);
         let workers = (0..workers).map(worker).collect();
         let vandals = (0..vandals).map(|_| Vandal::new(chance.fork(), shards + 1)).collect();
         // Names stay in their partition when they are renamed if it is one of 12, 6, 4, 3, 2 or 1.

@@ -269,7 +269,7 @@ impl ShardsUnderTest {
         let count = self.partitions.shards();
         if let Some(layout) = layout.as_ref().filter(|layout| !layout.groups.is_empty()) {
             self.partitions =
-                Partitions::split((&layout.groups, layout.absences.clone()), &[count], |_| 0);
+                Partitions::split(&layout.groups, layout.absences.clone(), &[count], |_| 0);
         }
         let stats: Arc<[ShardStats]> = (0..count).map(|_| ShardStats::default()).collect();
         let users = users(self.network.borrow().token(), count);
@@ -279,7 +279,7 @@ impl ShardsUnderTest {
             if number == 0 {
                 listeners.push(count);
             }
-            let mut config = config(number, (self.partitions, &budget), listeners.len());
+            let mut config = config(number, self.partitions, &budget, listeners.len());
             if let Some(users) = &users {
                 config.reception.users = users.table();
             }
@@ -299,7 +299,7 @@ impl ShardsUnderTest {
             self.shards.iter_mut().for_each(|shard| shard.limit_cache(faults.cache_bytes));
         }
         if let Storage::Data(data) = &mut self.storage {
-            let restored = data.restore(&mut self.shards, (self.partitions, faults));
+            let restored = data.restore(&mut self.shards, self.partitions, faults);
             restored.expect("what was stored is intact");
         }
         layout.into_iter().for_each(|layout| self.lead(layout));
@@ -472,7 +472,8 @@ fn users(token: &[u8], shards: usize) -> Option<Registry> {
 
 fn config(
     shard: usize,
-    (partitions, budget): (Partitions, &Arc<Budget>),
+    partitions: Partitions,
+    budget: &Arc<Budget>,
     listeners: usize,
 ) -> ShardConfig {
     ShardConfig {

@@ -97,7 +97,7 @@ impl Disk for SimWorld {
     fn read_file(&mut self, slot: u32, from: (&Arc<File>, u64), into: (Vec<u8>, Range<usize>)) {
         let mut network = self.network.borrow_mut();
         let (faults, now_ns) = (network.faults().storage, network.now_ns());
-        if network.disk.reads.begin((self.shard, slot), from, into, (&faults, now_ns)) {
+        if network.disk.reads.begin((self.shard, slot), from, into, &faults, now_ns) {
             network.count("late reads");
         }
         network.ask(self.shard, Token::new(Purpose::Read, slot, 0), Work::Read { slot });

@@ -47,7 +47,7 @@ fn play_in_trial(year: Year, shards: Option<usize>, heap_bytes: fn() -> u64) -> 
     faults.storage.log_bytes = (year.orders << 7).next_power_of_two().max(8 << 10);
     faults.storage.cache_bytes = year.orders << 10;
     faults.storage.disk_bytes = FREE_BYTES_MIN + year.disk_bytes();
-    let mut network = Network::new((count, count + 1), faults, chance.fork(), Trace::new(false));
+    let mut network = Network::new(count, count + 1, faults, chance.fork(), Trace::new(false));
     network.budget_bytes = (count as u64 + 1) * (4 << 20) + year.disk_bytes();
     let network = Rc::new(RefCell::new(network));
     let storage = Storage::Data(Box::new(Data::new(year.seed)));

@@ -188,7 +188,7 @@ pub fn run(arguments: WorkArguments) -> Outcome {
     let runtime = runtime.map_err(unable)?;
     match arguments.verb {
         Some(Verb::Ls { json, patience }) => {
-            documented(list(&runtime, (&arguments.server, patience), json), json)
+            documented(list(&runtime, &arguments.server, patience, json), json)
         }
         None => runtime.block_on(work(arguments)),
     }
@@ -196,7 +196,8 @@ pub fn run(arguments: WorkArguments) -> Outcome {
 
 fn list(
     runtime: &tokio::runtime::Runtime,
-    (server, patience): (&ServerArguments, Patience),
+    server: &ServerArguments,
+    patience: Patience,
     as_json: bool,
 ) -> Outcome {
     let options = server.connect.options(&server.address, &server.token)?;
@@ -322,7 +323,7 @@ async fn work(arguments: WorkArguments) -> Outcome {
     };
     sources.spawn(source().run());
     sources.spawn(watcher.run());
-    supervise(&mut pool, &mut happened, &mut signals, (&client, &name)).await;
+    supervise(&mut pool, &mut happened, &mut signals, &client, &name).await;
     pool.leave();
     let unsent = pool.settler.unsent();
     // The leases of the remaining ones have ended, perhaps long ago, so other pools have the jobs.
@@ -401,7 +402,8 @@ async fn supervise(
     pool: &mut Pool,
     happened: &mut UnboundedReceiver<Event>,
     signals: &mut Signals,
-    (client, name): (&Client, &str),
+    client: &Client,
+    name: &str,
 ) {
     let (mut look, mut report) = (interval(LOOK_EVERY), interval(REPORT_EVERY));
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);

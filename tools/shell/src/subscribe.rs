@@ -119,7 +119,7 @@ pub fn run(session: &mut Session, arguments: &SubscribeArguments) -> Outcome {
     let first = SubscribeOptions { messages: credit, ..options };
     let subscription = client.subscribe(queue, &first).map_err(failure)?;
     let mut source = Source { subscription, options, credit, held: VecDeque::new() };
-    let outcome = print_all(&mut source, &mut outlet, (arguments, json), documented);
+    let outcome = print_all(&mut source, &mut outlet, arguments, json, documented);
     let ended = source.end();
     outcome?;
     let (printed, back) = (outlet.printed, outlet.back + ended.map_err(failure)?);
@@ -186,7 +186,8 @@ impl Source {
 fn print_all(
     source: &mut Source,
     outlet: &mut Outlet,
-    (arguments, json): (&SubscribeArguments, bool),
+    arguments: &SubscribeArguments,
+    json: bool,
     documented: &Cell<bool>,
 ) -> Outcome {
     let (mut last, mut outage, mut is_stale) = (Instant::now(), None::<Error>, false);

@@ -99,7 +99,8 @@ impl Worker {
     pub fn new(
         mut chance: Chance,
         plans: Rc<[QueuePlan]>,
-        (shards, narrowest): (usize, usize),
+        shards: usize,
+        narrowest: usize,
     ) -> Self {
         Self {
             conduct: Conduct::draw(&mut chance, narrowest),

@@ -31,7 +31,7 @@ impl Checker {
             Start::Latest => true,
             Start::Sequence(first) => line(first) == line(copy.sequence) && copy.sequence < first,
             Start::Time(wall_ms) => self
-                .since(wall_ms, (asked_ns, known_ns))
+                .since(wall_ms, asked_ns, known_ns)
                 .is_some_and(|(from_ns, _)| i128::from(put_ns) + TICKS_NS < from_ns),
         }
     }
@@ -49,7 +49,7 @@ impl Checker {
                     line(first) == line(copy.sequence) && copy.sequence >= first
                 }
                 Start::Time(wall_ms) => self
-                    .since(wall_ms, (asked_ns, known_ns))
+                    .since(wall_ms, asked_ns, known_ns)
                     .is_some_and(|(_, to_ns)| i128::from(put_ns) > to_ns + TICKS_NS),
             }
     }
@@ -58,7 +58,7 @@ impl Checker {
     /// in nanoseconds of the monotonic clock. The wall clock can be set, so this is computed back
     /// from its readings between `asked_ns` and `known_ns`, when the group was created. The result
     /// is not later than that. Returns `None` if the history does not contain the wall clock.
-    fn since(&self, wall_ms: u64, (asked_ns, known_ns): (u64, u64)) -> Option<(i128, i128)> {
+    fn since(&self, wall_ms: u64, asked_ns: u64, known_ns: u64) -> Option<(i128, i128)> {
         let moments = self.clock_within(asked_ns, known_ns).map(|(at_ns, end_ns, read_ms)| {
             let ago_ns = (i128::from(read_ms) - i128::from(wall_ms)) * 1_000_000;
             let then_ns = i128::from(at_ns) - ago_ns;

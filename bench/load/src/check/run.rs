@@ -129,7 +129,7 @@ impl Check {
         plans.iter_mut().for_each(|plan| plan.options.bytes_max = QUEUE_BYTES_MAX);
         let plans: Rc<[QueuePlan]> = plans.into();
         let shards = listeners.len() - 1;
-        let worker = |_| Worker::new(chance.fork(), plans.clone(), (shards, NARROWEST_BYTES));
+        let worker = |_| Worker::new(chance.fork(), plans.clone(), shards, NARROWEST_BYTES);
         let workers = (0..settings.connections).map(worker).collect();
         let vandals = settings.connections / CLIENTS_PER_VANDAL;
         let vandals = (0..vandals).map(|_| Vandal::new(chance.fork(), shards + 1)).collect();

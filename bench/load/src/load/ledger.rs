@@ -141,7 +141,7 @@ impl Ledger {
         for RunQueue { id: queue, shards, groups } in queues {
             let take = |group| Request::Take(ledger.take(*queue, group, settings.batch));
             let groups = groups.iter().map(|group| (*group, Template::new(&take(*group))));
-            let puts = Puts::new(&ledger.messages, (*queue, queues.len()), &mut chance)?;
+            let puts = Puts::new(&ledger.messages, *queue, queues.len(), &mut chance)?;
             ledger.targets.push(Target {
                 queue: *queue,
                 shards: shards.clone(),

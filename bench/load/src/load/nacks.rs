@@ -34,7 +34,7 @@ impl Nacks {
             while run.deliveries == 1 && self.left <= f64::from(run.count - from) {
                 // The next one is the last of as many as are left until then, rounded up.
                 let kept = self.left.ceil().max(1.0) as u32 - 1;
-                self.keep(at, &run, (from, kept), &mut on_acked);
+                self.keep(at, &run, from, kept, &mut on_acked);
                 extend(&mut self.nacks, at + from + kept, 1);
                 from += kept + 1;
                 self.left += self.step - f64::from(kept + 1);
@@ -42,7 +42,7 @@ impl Nacks {
             if run.deliveries == 1 {
                 self.left -= f64::from(run.count - from);
             }
-            self.keep(at, &run, (from, run.count - from), &mut on_acked);
+            self.keep(at, &run, from, run.count - from, &mut on_acked);
             at += run.count;
         }
     }
@@ -51,7 +51,8 @@ impl Nacks {
         &mut self,
         at: u32,
         run: &Run,
-        (from, count): (u32, u32),
+        from: u32,
+        count: u32,
         on_acked: &mut impl FnMut(u64, u32),
     ) {
         if count > 0 {

@@ -63,7 +63,8 @@ impl Puts {
     /// Encodes the puts to one of so many queues of a run.
     pub fn new(
         messages: &Messages,
-        (queue, queues): (QueueId, usize),
+        queue: QueueId,
+        queues: usize,
         chance: &mut Chance,
     ) -> Result<Self, Error> {
         let (settings, count) = (&messages.settings, messages.settings.put_batch());

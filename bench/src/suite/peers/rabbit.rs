@@ -155,8 +155,7 @@ pub(super) fn start(bench: &Bench, safety: Safety) -> Result<HostServer, Failure
     (0..members).try_fold(register, |before, member| {
         let server = server_command(&program, bench, safety);
         let folder = Folder::on_disk(bench)?;
-        let server =
-            start_member(server, (member, names), &folder)?.with(Some(folder), Some(before));
+        let server = start_member(server, member, names, &folder)?.with(Some(folder), Some(before));
         if members > 1 {
             // A member that fails to join serves alone, and lacks this queue of the first member.
             let mut wire = Wire::connect(server.port)?;
@@ -185,7 +184,8 @@ fn program() -> Result<PathBuf, Failure> {
 /// Starts a server that finds the others in the register at the port `names`.
 fn start_member(
     mut server: Command,
-    (member, names): (u32, u16),
+    member: u32,
+    names: u16,
     folder: &Folder,
 ) -> Result<HostServer, Failure> {
     fs::create_dir_all(folder.data())?;

@@ -92,7 +92,7 @@ fn greeted_at(address: &str, options: &Options, way: Option<&Way>) -> Result<Gre
         match reach_one(resolved, options.connect_timeout) {
             Ok(socket) => {
                 let stream = Stream { socket, encryption: unused };
-                match greet_on(stream, &greet, (address, options)) {
+                match greet_on(stream, &greet, address, options) {
                     Err(error) if error.may_pass() => reason = Some(error),
                     outcome => return outcome,
                 }
@@ -107,7 +107,8 @@ fn greeted_at(address: &str, options: &Options, way: Option<&Way>) -> Result<Gre
 fn greet_on(
     Stream { socket: stream, encryption }: Stream,
     greet: &[u8],
-    (address, options): (&str, &Options),
+    address: &str,
+    options: &Options,
 ) -> Result<Greeted, Error> {
     let failed = |source| Error::Connect { address: address.to_owned(), source: Arc::new(source) };
     let mut wire = Wire { socket: &stream, encryption: encryption.as_ref() };

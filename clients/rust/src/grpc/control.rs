@@ -28,7 +28,7 @@ macro_rules! call {
             let service = JobServiceClient::new(channel);
             service.max_decoding_message_size(ANSWER_BYTES_MAX).$method(request).await
         };
-        $client.ask_as((Kind::Control, Again::$again), $request, $longer, call).await
+        $client.ask_as(Kind::Control, Again::$again, $request, $longer, call).await
     }};
 }
 

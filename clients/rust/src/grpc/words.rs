@@ -101,7 +101,7 @@ pub(super) fn delivery(queue: &str, delivery: proto::Delivery) -> Delivery {
         attributes.extend(headers.map(|(name, value)| Attribute::Header { name, value }));
         ringway_protocol::trailer::write_delivered(&mut records, &attributes, &message.payload);
     }
-    let taken = Taken::of_records((delivery.lease_ms, delivery.dropped), runs, records);
+    let taken = Taken::of_records(delivery.lease_ms, delivery.dropped, runs, records);
     Delivery { queue: queue.to_owned(), lease: delivery.lease, taken }
 }
 

@@ -264,7 +264,7 @@ impl<L: Link> Hub<L> {
         deadline: Deadline,
         read: impl FnOnce(Reply<'_>) -> Option<T>,
     ) -> Result<T, Error> {
-        let (link, reply) = self.send((to, again), call, deadline).await?;
+        let (link, reply) = self.send(to, again, call, deadline).await?;
         let result = understand(&reply, read);
         link.shared().mux().recycle(reply);
         if let Err(Error::Protocol(sentence)) = result {
@@ -277,7 +277,8 @@ impl<L: Link> Hub<L> {
     /// reply's frame with the connection on which it arrived. The deadline covers all attempts.
     pub async fn send(
         &self,
-        (to, again): (To<'_>, Again),
+        to: To<'_>,
+        again: Again,
         call: &Call<'_>,
         deadline: Deadline,
     ) -> Result<(Arc<L>, Vec<u8>), Error> {

@@ -20,7 +20,7 @@ pub fn follow<J: 'static>(job: &mut Claim, is_default: bool, client: &Client, ne
     let runs = Arc::downgrade(job.lease.is_followed.insert(Arc::default()));
     let (identity, client, news) = (job.identity, client.clone(), news.clone());
     tokio::spawn(async move {
-        if is_revoked(&client, (queue, &id, identity), is_default, runs).await {
+        if is_revoked(&client, queue, &id, identity, is_default, runs).await {
             news.send(News::Revoked(identity));
         }
     });
@@ -28,7 +28,9 @@ pub fn follow<J: 'static>(job: &mut Claim, is_default: bool, client: &Client, ne
 
 async fn is_revoked(
     client: &Client,
-    (queue, id, identity): (QueueId, &str, Identity),
+    queue: QueueId,
+    id: &str,
+    identity: Identity,
     is_default: bool,
     runs: Weak<()>,
 ) -> bool {

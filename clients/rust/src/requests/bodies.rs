@@ -76,7 +76,7 @@ client_methods! {
         }
         let mut memory = std::mem::take(echoed);
         memory.resize(body.len(), 0);
-        *echoed = self.fill(memory, (To::Any, 0), |range| Request::Echo(&body[range])).await?;
+        *echoed = self.fill(memory, To::Any, 0, |range| Request::Echo(&body[range])).await?;
         Ok(())
     }
 }
@@ -258,7 +258,7 @@ impl<L: Link> Hub<L> {
         };
         let too_long = |_| Error::Unusable("the payload does not fit into memory".to_owned());
         let memory = vec![0; usize::try_from(length).map_err(too_long)?];
-        self.fill(memory, (owner, DOWNLOADED_AT - HEADER_BYTES), download).await
+        self.fill(memory, owner, DOWNLOADED_AT - HEADER_BYTES, download).await
     }
 
     /// Fills memory with chunks. `ask` returns the request for one, whose reply has so many bytes
@@ -266,7 +266,8 @@ impl<L: Link> Hub<L> {
     async fn fill<'b>(
         &self,
         memory: Vec<u8>,
-        (to, prefix_bytes): (To<'_>, usize),
+        to: To<'_>,
+        prefix_bytes: usize,
         ask: impl Fn(Range<usize>) -> Request<'b>,
     ) -> Result<Vec<u8>, Error> {
         let (length, payload) = (memory.len(), Payload::new(memory));
@@ -337,7 +338,7 @@ impl<L: Link> Hub<L> {
     async fn again(&self, to: To<'_>, request: &Request<'_>) -> Result<Vec<u8>, Error> {
         let write = |outbox: &mut Outbox, number| outbox.request(request, number);
         let call = Call { kind: request.kind(), queue: QueueId(0), write: &write };
-        let sent = self.send((to, Again::Harmless), &call, self.deadline());
+        let sent = self.send(to, Again::Harmless, &call, self.deadline());
         sent.await.map(|(_, reply)| reply)
     }
 }

@@ -297,7 +297,8 @@ impl Directory {
         &self,
         queue: QueueId,
         name: &str,
-        (id, flags): (GroupId, GroupFlags),
+        id: GroupId,
+        flags: GroupFlags,
     ) -> GroupId {
         match self.has_moved.load(Ordering::Relaxed) {
             true => self.learn_group(queue, name, (id, flags), false),
@@ -409,7 +410,7 @@ mod tests {
         assert_eq!([first, second].map(group), [second, first]);
         let third = GroupId::new(3, 3);
         assert_eq!(group(third), third, "unknown numbers stay as they are");
-        let other = directory.listed_group(id(4), "new", (first, GroupFlags::default()));
+        let other = directory.listed_group(id(4), "new", first, GroupFlags::default());
         assert!(
             other != first && group(other) == first,
             "a number that is in use is not given out"

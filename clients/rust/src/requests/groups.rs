@@ -86,7 +86,7 @@ client_methods! {
                     group: self.directory.listed_group(
                         queue,
                         entry.name,
-                        (entry.group, entry.flags),
+                        entry.group, entry.flags,
                     ),
                     flags: entry.flags,
                     figures: FigureTable::new(&GROUP_COLUMNS, vec![entry.figures().collect()]),

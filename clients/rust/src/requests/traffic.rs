@@ -272,7 +272,7 @@ impl<L: Link> Hub<L> {
             };
             let call = Call { kind: Kind::Take, queue, write: &write };
             let (part, (_, again)) = (self.spreading.taking(queue), route(&Request::Take(take)));
-            let (link, reply) = self.send((To::Part(queue, part), again), &call, deadline).await?;
+            let (link, reply) = self.send(To::Part(queue, part), again, &call, deadline).await?;
             match taken.fill(queue, reply) {
                 Ok(before) => {
                     link.shared().mux().recycle(before);

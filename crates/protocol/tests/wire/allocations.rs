@@ -67,7 +67,7 @@ fn hot_replies_are_written_and_read_without_allocating() {
         reply::put(&mut out, (0, 1), 5, 256, Level::Memory);
         reply::settled(&mut out, Kind::Ack, (0, 2), Settlement::default(), &[]);
         frame::write(&mut out, Header::reply(Kind::Take, Code::Ok, 0, 3), |out| {
-            reply::delivery_prefix(out, (LeaseId::new(1, 0, 1), 5), (1, 0), [run].into_iter());
+            reply::delivery_prefix(out, LeaseId::new(1, 0, 1), 5, (1, 0), [run].into_iter());
             record::write(out, &[], b"payload");
         });
         let runs = [PutRun { first_sequence: 7, count: 3, outcome: PutOutcome::Scheduled }];
@@ -75,7 +75,7 @@ fn hot_replies_are_written_and_read_without_allocating() {
         reply::receipt(&mut out, (0, 4), &Receipt::of_runs(Level::Memory, &runs));
         reply::groups(&mut out, (0, 5), (1, 2), |out| {
             let flags = GroupFlags { paused: true, single_active: false };
-            reply::group_entry(out, (GroupId::DEFAULT, flags), "default", &[1, 2]);
+            reply::group_entry(out, GroupId::DEFAULT, flags, "default", &[1, 2]);
         });
         let mut rest = out.as_slice();
         while let Ok(Split::Frame(frame)) = frame::split(rest, limits::FRAME_BYTES_MAX) {

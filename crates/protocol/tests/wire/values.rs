@@ -265,7 +265,8 @@ pub fn deliveries() -> impl Strategy<Value = (Vec<u8>, LeaseStated, Vec<Run>, Ve
             frame::write(&mut out, Header::reply(Kind::Take, Code::Ok, ids.0, ids.1), |out| {
                 reply::delivery_prefix(
                     out,
-                    (lease, lease_ms),
+                    lease,
+                    lease_ms,
                     (count, dropped),
                     runs.iter().copied(),
                 );

@@ -49,12 +49,7 @@ impl Store {
         let tiny = if segment_bytes() == SEGMENT_BYTES { 0 } else { self.border_bytes() };
         let allowance = CHECKPOINT_ALLOWANCE_BYTES + tiny;
         let counted = self.checkpoint_bytes();
-        judge(
-            "a checkpoint",
-            (counted, &self.by_kind(|it| it.checkpoint)),
-            written_bytes,
-            allowance,
-        );
+        judge("a checkpoint", counted, &self.by_kind(|it| it.checkpoint), written_bytes, allowance);
     }
 
     /// Describes one of the two accounts of all queues.
@@ -104,12 +99,12 @@ impl Store {
         let (counted, mut store) = (self.memory_bytes(), Some(self));
         let freed = weigh(&mut || drop(store.take()));
         if !is_deleting {
-            judge("memory", (counted, &kinds), freed, MEMORY_ALLOWANCE_BYTES + sent);
+            judge("memory", counted, &kinds, freed, MEMORY_ALLOWANCE_BYTES + sent);
         }
     }
 }
 
-fn judge(what: &str, (counted, kinds): (u64, &str), real: u64, allowance: u64) {
+fn judge(what: &str, counted: u64, kinds: &str, real: u64, allowance: u64) {
     let allowed = real..=real + real / 4 + allowance;
     assert!(
         allowed.contains(&counted),

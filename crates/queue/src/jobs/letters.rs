@@ -140,7 +140,8 @@ impl Store {
     /// `None` if a move with the same name searches the next one.
     pub(crate) fn finish_with_letter(
         &mut self,
-        (queue, task): (QueueId, &str),
+        queue: QueueId,
+        task: &str,
         plan: &Plan,
         result: Moved,
         now: Now,

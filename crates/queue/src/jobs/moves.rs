@@ -224,7 +224,7 @@ impl Store {
         let mut ended = tasks.remove(at);
         let (plan, result) = (ended.end(state).expect("it was running"), ended.result());
         let (event, reply) = if plan.filter.job.is_some() {
-            let reply = self.finish_with_letter((id, task), &plan, result, now);
+            let reply = self.finish_with_letter(id, task, &plan, result, now);
             let Some(reply) = reply.transpose() else { return };
             (Event::DeadLetterHandled(task.into()), reply)
         } else {

@@ -122,7 +122,8 @@ impl Store {
     pub fn set_schedule(
         &mut self,
         id: QueueId,
-        (rule, owner): (&FullRule, Option<&str>),
+        rule: &FullRule,
+        owner: Option<&str>,
         now: Now,
     ) -> Result<FullSchedule, Refused> {
         let (queue, slot, name) = (self.catalog.get_mut(id)?, id.slot() as u32, &*rule.name);
@@ -388,7 +389,8 @@ impl Store {
     /// whose names pass `shows`. `is_own` gets the name of the queue and the owner of a schedule.
     pub fn schedules(
         &self,
-        (id, all): (QueueId, bool),
+        id: QueueId,
+        all: bool,
         list: &List,
         shows: impl Fn(&str) -> bool,
         is_own: impl Fn(&str, Option<&str>) -> bool,

@@ -34,7 +34,8 @@ impl Store {
     pub fn wait_for_job(
         &mut self,
         queue: QueueId,
-        (wait, owner): (&JobWait, Option<&str>),
+        wait: &JobWait,
+        owner: Option<&str>,
         origin: Origin,
         now: Now,
     ) -> Result<Option<String>, Rejection> {

@@ -192,7 +192,8 @@ impl Store {
     pub fn pass_to_workflow(
         &mut self,
         queue: QueueId,
-        (record, sequence): (&Record<'_>, u64),
+        record: &Record<'_>,
+        sequence: u64,
         now: Now,
     ) {
         let slot = queue.slot() as u32;
@@ -208,7 +209,7 @@ impl Store {
         let Err(why) = self.check_repeated_start(queue, id, record) else {
             return self.catalog.at_mut(slot).counters.duplicates += 1;
         };
-        let Err(refusal) = self.reject_taken(slot, (record, sequence), why, now) else { return };
+        let Err(refusal) = self.reject_taken(slot, record, sequence, why, now) else { return };
         let entry = self.workflows.lend(&mut self.catalog, slot).expect("it has just acted");
         if now.ms() >= entry.quiet_until_ms {
             entry.quiet_until_ms = now.ms() + QUIET_MS;

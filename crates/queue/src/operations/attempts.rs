@@ -150,7 +150,8 @@ impl Store {
     /// notified already. `settle` names the same message as `finish`.
     pub fn fail(
         &mut self,
-        (finish, settle): (&Finish<'_>, &Settle<'_>),
+        finish: &Finish<'_>,
+        settle: &Settle<'_>,
         after_failure: AfterFailure,
         now: Now,
         verdicts: &mut Vec<RangeVerdict>,
@@ -337,7 +338,8 @@ impl Store {
         slot: u32,
         holder: GroupSlot,
         mut piece: Piece,
-        (may_have_crashed, is_alone): (bool, bool),
+        may_have_crashed: bool,
+        is_alone: bool,
         now: Now,
     ) {
         while piece.count > 0 {

@@ -287,7 +287,7 @@ impl Store {
         for piece in ending.drain(..) {
             match end {
                 End::Lost(now) | End::GivenBack(now) if is_of_pool => {
-                    self.end_for_pool(slot, holder, piece, (may_have_crashed, messages == 1), now);
+                    self.end_for_pool(slot, holder, piece, may_have_crashed, messages == 1, now);
                 }
                 _ => self.end_piece(holder, piece, end),
             }

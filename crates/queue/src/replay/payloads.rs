@@ -154,10 +154,10 @@ impl Payloads {
             Change::Held { queue, sequence, count, records }
             | Change::Stored { queue, sequence, count, records } => {
                 let (id, records) = (self.id(queue)?, Records::parse(records, count)?);
-                write_rows((id, sequence), &records, &mut self.stub, out);
+                write_rows(id, sequence, &records, &mut self.stub, out);
                 let has_ids = records.tags().meets(Tags::DEDUPLICATION);
                 if has_ids && matches!(change, Change::Stored { .. }) {
-                    write_ids((queue, sequence), &records, out);
+                    write_ids(queue, sequence, &records, out);
                 }
             }
             Change::Chunk { queue, blob, offset, total, bytes } => {
@@ -238,7 +238,8 @@ fn encode_with(change: &Change<'_>, out: &mut Vec<u8>, write: impl FnOnce(&mut V
 /// Appends the outline of messages that were put together.
 #[inline(never)]
 fn write_rows(
-    (queue, sequence): (QueueId, u64),
+    queue: QueueId,
+    sequence: u64,
     records: &Records<'_>,
     stub: &mut Vec<u8>,
     out: &mut Vec<u8>,
@@ -259,7 +260,7 @@ fn write_rows(
 
 /// Appends their deduplication ids, with the scope and the hash of each message.
 #[inline(never)]
-fn write_ids((queue, sequence): (u32, u64), records: &Records<'_>, out: &mut Vec<u8>) {
+fn write_ids(queue: u32, sequence: u64, records: &Records<'_>, out: &mut Vec<u8>) {
     let head = Change::Identified { queue, sequence, count: records.count(), records: &[] };
     encode_with(&head, out, |out| {
         for record in records.iter() {
@@ -313,7 +314,8 @@ impl Ended {
 /// `changes` were used. It does not stop between an outlined change and the time before it.
 pub fn fill_in<E: From<Rejection>>(
     changes: &[u8],
-    (out, bytes_max): (&mut Vec<u8>, usize),
+    out: &mut Vec<u8>,
+    bytes_max: usize,
     mut read: impl FnMut(StoredRun, &mut Vec<u8>) -> Result<(), E>,
 ) -> Result<usize, E> {
     let (mut reader, mut bytes, mut pending_ms) = (Reader::new(changes), Vec::new(), 0);
@@ -581,7 +583,7 @@ mod tests {
             let (mut changes, mut out) = (Vec::new(), Vec::new());
             time_at(7).encode(&mut changes);
             (0..100).for_each(|_| change.encode(&mut changes));
-            let used = fill_in(&changes, (&mut out, 2_500), |run, bytes| {
+            let used = fill_in(&changes, &mut out, 2_500, |run, bytes| {
                 bytes.resize(run.count as usize, 0);
                 Ok::<_, Rejection>(())
             });

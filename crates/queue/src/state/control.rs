@@ -307,7 +307,7 @@ impl Queue {
             return true;
         }
         let keys = self.keys.is_some().then(|| &mut *self.groups.at_mut(group).keys);
-        pass(log, (group, keys), segments, most.into(), |ready, segments, piece| {
+        pass(log, group, keys, segments, most.into(), |ready, segments, piece| {
             subqueues.list(priority, ready, segments, piece);
         });
         subqueues.note_listed(priority, log.cursors.at(group).sequence);
@@ -324,7 +324,7 @@ impl Queue {
         most: u64,
     ) {
         let keys = self.keys.is_some().then(|| &mut *self.groups.at_mut(group).keys);
-        pass(self.logs.at_mut(priority), (group, keys), segments, most, |_, _, _| ());
+        pass(self.logs.at_mut(priority), group, keys, segments, most, |_, _, _| ());
     }
 
     /// Prepares the selection of a group's next messages. Returns how many it may have.
@@ -405,7 +405,8 @@ impl Queue {
 #[inline]
 fn pass(
     log: &mut Log,
-    (group, mut keys): (usize, Option<&mut KeyStates>),
+    group: usize,
+    mut keys: Option<&mut KeyStates>,
     segments: &mut Segments,
     mut most: u64,
     mut visit: impl FnMut(&Ready, &Segments, Piece),

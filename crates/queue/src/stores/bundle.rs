@@ -64,7 +64,7 @@ impl Stores {
     /// Replaces the stores of `shard` with the stores that `before` has for the same partitions,
     /// and returns the remaining stores of `before`. `before` belongs to the shard `owner`, which
     /// ran all of these partitions until now.
-    pub fn adopt(&mut self, shard: usize, (before, owner): (Self, usize)) -> Bundle {
+    pub fn adopt(&mut self, shard: usize, before: Self, owner: usize) -> Bundle {
         let mut rest = Vec::new();
         for (partition, store) in before.partitions.of_shard(owner).zip(before.stores) {
             let is_served = self.partitions.absence(partition).is_none();

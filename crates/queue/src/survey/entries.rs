@@ -34,7 +34,8 @@ struct Case<'a> {
 pub(super) fn of(
     store: &Store,
     id: QueueId,
-    (cause, from_s): (Cause, u32),
+    cause: Cause,
+    from_s: u32,
     sight: &dyn Sight,
     now: Now,
 ) -> Vec<Entry> {

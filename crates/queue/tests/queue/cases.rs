@@ -54,7 +54,7 @@ fn check_all(is_store: bool, runner: &dyn Fn() -> Runner) {
             if paragraph.lines().any(|line| !line.trim().is_empty() && !line.starts_with('#')) {
                 cases += 1;
                 let heading = format!("{name}: {}", paragraph.lines().next().unwrap_or_default());
-                let failure = check((runner(), is_store), &name, line, paragraph);
+                let failure = check(runner(), is_store, &name, line, paragraph);
                 failures.extend(failure.map(|failure| format!("{heading}\n{failure}")));
             }
             line += paragraph.matches('\n').count() + 2;
@@ -71,7 +71,8 @@ fn check_all(is_store: bool, runner: &dyn Fn() -> Runner) {
 
 /// Runs a case, and returns a description of the first line with another outcome than expected.
 fn check(
-    (mut runner, knows_runs): (Runner, bool),
+    mut runner: Runner,
+    knows_runs: bool,
     file: &str,
     first_line: usize,
     paragraph: &str,

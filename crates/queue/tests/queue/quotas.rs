@@ -189,7 +189,7 @@ fn schedules_count_against_a_quota_of_bytes() {
     let set = |store: &mut Store, name: &str, bytes| {
         let payload = Some("x".repeat(bytes));
         let rule = Rule { name: name.into(), cron: "@daily".into(), payload, ..Rule::default() };
-        store.set_schedule(queue, (&rule.into(), None), at(0)).err().map(|why| why.code)
+        store.set_schedule(queue, &rule.into(), None, at(0)).err().map(|why| why.code)
     };
     assert_eq!(["a", "a", "b"].map(|name| set(&mut store, name, 60_000)), [None, None, EXCEEDED]);
     assert_eq!(put(&mut store, queue, &[("", 50_000)]).err(), EXCEEDED);

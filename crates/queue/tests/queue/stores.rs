@@ -194,7 +194,7 @@ fn a_shard_holds_the_queues_of_several_shards_beyond_its_limit() {
         follower.at(partition).apply(&changes).unwrap();
     }
     let mut moved = empty(Partitions::new(2, 1));
-    moved.adopt(0, (follower, 0));
+    moved.adopt(0, follower, 0);
     assert_eq!(moved.queues(), 2 * PARTITIONS);
 }
 

@@ -229,7 +229,7 @@ impl Turn<'_> {
         let Some(step) = self.definition.steps.get(place.0) else { return };
         let Some(queue) = step.work.queue() else { return };
         let of = (self.definition, &*self.instance);
-        let child = step.starts_workflow().then(|| child_id(of, (id, flow), place, attempt));
+        let child = step.starts_workflow().then(|| child_id(of, id, flow, place, attempt));
         let fingerprint = message.map_or_else(
             || {
                 let (correlation, run) = (correlation(id, step, attempt, place.1), run(of.1));

@@ -136,7 +136,7 @@ impl Workflow {
         if item.is_some() && definition.steps[at].each.is_none() {
             return Err(refused(Code::InvalidOption, "the step has no items: name only the step"));
         }
-        if has_result((definition, &instance), (at, item), result) {
+        if has_result(definition, &instance, (at, item), result) {
             return Ok(());
         }
         let given = self.change(id, now, record, |turn| match is_signal {

@@ -82,7 +82,7 @@ impl Workflow {
                 let mut lists = Lists::default();
                 for place in due {
                     left -= 1;
-                    match turn.send((&id, flow), place, terms, &mut lists) {
+                    match turn.send(&id, flow, place, terms, &mut lists) {
                         Ok(None) => {}
                         Ok(Some(send)) => {
                             bytes += send.record.len();
@@ -209,7 +209,8 @@ impl Turn<'_> {
     /// Returns the message of a task that is due, unless the task has to wait first or needs none.
     fn send(
         &mut self,
-        (id, flow): (&Rc<str>, &str),
+        id: &Rc<str>,
+        flow: &str,
         place: (usize, usize),
         terms: Terms,
         lists: &mut Lists,
@@ -222,7 +223,7 @@ impl Turn<'_> {
         };
         let (attempt, of) = (state.attempt, (self.definition, &*self.instance));
         if !state.has_waited
-            && let Some(until) = wait(of, (place.0, attempt), self.now)?
+            && let Some(until) = wait(of, place.0, attempt, self.now)?
         {
             self.instance.task(place).begin_wait(until);
             self.task_changed(place.0, place.1);
@@ -248,7 +249,7 @@ impl Turn<'_> {
             }
             self.check_size(place.0, terms.instance_bytes_max)?;
         }
-        let Outgoing { queue, record, long, is_answer } = message(of, (id, flow), place, lists)?;
+        let Outgoing { queue, record, long, is_answer } = message(of, id, flow, place, lists)?;
         self.instance.task(place).progress = Progress::Leaving;
         self.instance.leaving += 1;
         let (queue, id) = (queue.into(), id.clone());

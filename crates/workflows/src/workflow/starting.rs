@@ -87,7 +87,8 @@ impl Workflow {
     /// the start is dropped, and has no caller that could be told.
     pub(super) fn start_by_message(
         &mut self,
-        (id, sequence): (Option<&str>, u64),
+        id: Option<&str>,
+        sequence: u64,
         beginning: Beginning<'_>,
         now: Now,
         record: Recorder<'_>,
@@ -110,7 +111,7 @@ impl Workflow {
         };
         if let Some(caller) = caller.filter(|caller| !is_new && !is_first(caller)) {
             let why = format!("the workflow has an instance '{id}' already");
-            let answer = answer((&caller, &id), true, why.as_bytes());
+            let answer = answer(&caller, &id, true, why.as_bytes());
             self.rebuffs.extend(answer.map(Send::without_task));
         }
         is_unnoticed

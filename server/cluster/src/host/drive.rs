@@ -154,7 +154,7 @@ impl Driver {
         }
         closes.into_iter().for_each(|group| self.nodes.close(group));
         for group in opens {
-            self.nodes.open(group, (node.config(), &front.credentials), &self.orders)?;
+            self.nodes.open(group, node.config(), &front.credentials, &self.orders)?;
         }
         self.pass_on(node, output);
         if let Some(steer) = steer {

@@ -84,8 +84,8 @@ impl Handoffs {
         for (to, outlet, bell) in outlets {
             let (this, start) = (self.clone(), start.clone());
             self.runtime.spawn(async move {
-                let sending = this.send_all((&to, start), outlet, &bell, reports_at);
-                this.during((id, to.id), sending).await;
+                let sending = this.send_all(&to, start, outlet, &bell, reports_at);
+                this.during(id, to.id, sending).await;
             });
         }
     }
@@ -112,7 +112,7 @@ impl Handoffs {
                     it.as_ref()?.1.lock().unwrap_or_else(PoisonError::into_inner).remove(&from)
                 });
             let inlet = inlet.ok_or_else(|| Error::other("the host is no part of the layout"))?;
-            self.during((layout, from), receive_all(stream, inlet)).await;
+            self.during(layout, from, receive_all(stream, inlet)).await;
             io::Result::Ok(())
         });
     }
@@ -120,7 +120,8 @@ impl Handoffs {
     /// Uses a connection until it fails or its layout is over.
     async fn during(
         &self,
-        (layout, host): (LayoutId, u64),
+        layout: LayoutId,
+        host: u64,
         work: impl Future<Output = io::Result<Infallible>>,
     ) {
         let mut current = self.current.subscribe();
@@ -136,7 +137,8 @@ impl Handoffs {
 
     async fn send_all(
         &self,
-        (to, mut bytes): (&Leader, Vec<u8>),
+        to: &Leader,
+        mut bytes: Vec<u8>,
         mut outlet: Outlet,
         bell: &Bell,
         mut reports_at: Instant,

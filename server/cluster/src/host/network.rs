@@ -54,7 +54,8 @@ impl Network {
     /// Serves the node of a group, which gets `events`. Long writes get up to so many threads.
     pub fn new(
         credentials: Credentials,
-        (group, events): (u8, mpsc::Sender<Event>),
+        group: u8,
+        events: mpsc::Sender<Event>,
         senders: usize,
     ) -> Self {
         let senders = Arc::new(Threads::new("log-sends", None, senders));
@@ -163,7 +164,7 @@ impl Shared {
                     .connect_to_any(&found, Purpose::Node(self.group), Some(UNCONFIRMED))
                     .await?;
                 is_doubted.store(false, Relaxed);
-                write_all((stream, &self.senders), first, (&mut queued, &is_doubted)).await
+                write_all(stream, &self.senders, first, &mut queued, &is_doubted).await
             };
             let why = match used.await {
                 Ok(unsent) => {
@@ -203,9 +204,11 @@ pub fn loopback_warning(address: &str, found: IpAddr) -> Option<String> {
 /// Sends messages until the connection fails, or the node doubts it. In that case it returns the
 /// next message, and the kernel still delivers the earlier ones.
 async fn write_all(
-    (mut stream, senders): (Stream, &Threads),
+    mut stream: Stream,
+    senders: &Threads,
     first: Pieces,
-    (queued, is_doubted): (&mut mpsc::Receiver<Pieces>, &AtomicBool),
+    queued: &mut mpsc::Receiver<Pieces>,
+    is_doubted: &AtomicBool,
 ) -> io::Result<Pieces> {
     let mut next = first;
     while !is_doubted.load(Relaxed) {
@@ -271,7 +274,7 @@ mod tests {
     use raft::eraftpb::{self, MessageType};
 
     fn append() -> (eraftpb::Message, Vec<u8>) {
-        let entries = vec![entry((8, 2), "changes".into(), "".into())].into();
+        let entries = vec![entry(8, 2, "changes".into(), "".into())].into();
         let msg_type = MessageType::MsgAppend;
         let message =
             eraftpb::Message { msg_type, term: 2, index: 7, entries, ..Default::default() };

@@ -48,7 +48,8 @@ impl Nodes {
     pub fn open(
         &self,
         (group, count): (u8, u8),
-        (of_host, credentials): (&NodeConfig, &Credentials),
+        of_host: &NodeConfig,
+        credentials: &Credentials,
         orders: &Sender<(u8, Order)>,
     ) -> io::Result<()> {
         let (local, nodes, to_planes) = (self.add(group), self.clone(), orders.clone());
@@ -58,7 +59,7 @@ impl Nodes {
             let (events, inbox) = mpsc::channel(QUEUED_ENVELOPES_MAX);
             let (workers, threads) = start_workers(&config.archive, &events)?;
             let (node, network) =
-                (Group::open(config)?, Network::new(credentials, (group, events), 0));
+                (Group::open(config)?, Network::new(credentials, group, events, 0));
 
             Driver { inbox, local, nodes, workers, orders, network }.run_group(node)?;
             // A worker that fails ends the process, and the other thread ends only with it.

@@ -89,7 +89,7 @@ impl Planes {
         let run = move || {
             let standbys = Standbys::new(planes.clone(), nodes.clone());
             let mut next = Next { standbys, offers: Offers::default(), gathered: None };
-            orders.iter().try_for_each(|order| planes.obey(order, &mut next, (&handoffs, &nodes)))
+            orders.iter().try_for_each(|order| planes.obey(order, &mut next, &handoffs, &nodes))
         };
         spawn("planes", run).map(|_| to)
     }
@@ -110,7 +110,8 @@ impl Planes {
         &self,
         (group, order): (u8, Order),
         Next { standbys, offers, gathered }: &mut Next,
-        (handoffs, nodes): (&Handoffs, &Nodes),
+        handoffs: &Handoffs,
+        nodes: &Nodes,
     ) -> Result<(), StartError> {
         match order {
             Order::Restore(number, checkpoint) => {
@@ -124,7 +125,7 @@ impl Planes {
             Order::Lead(layout, here, proposers) => {
                 let mut standby = standbys.take_whole();
                 let restored = standby.finish()?;
-                self.lead((standby, restored, proposers), (&layout, here), handoffs)?;
+                self.lead(standby, restored, proposers, &layout, here, handoffs)?;
             }
             Order::Offer(offer) => offers.add(group, offer),
             Order::Gather(mut gathering) => {
@@ -146,7 +147,7 @@ impl Planes {
                 let Gathering { layout, here, proposers, roster } = *gathering;
                 let mut shards = standbys.take_spare(&roster)?;
                 stores.into_values().for_each(|stores| shards.add_group(stores));
-                self.lead((shards, restored, proposers), (&layout, here), handoffs)?;
+                self.lead(shards, restored, proposers, &layout, here, handoffs)?;
                 standbys.order(0, Task::StartSpare(Box::new(roster)))?;
             }
             Order::Close => {
@@ -195,8 +196,11 @@ impl Planes {
 
     fn lead(
         &self,
-        (standby, restored, proposers): (Standby, Vec<Restored>, Vec<Proposer>),
-        (layout, here): (&Layout, usize),
+        standby: Standby,
+        restored: Vec<Restored>,
+        proposers: Vec<Proposer>,
+        layout: &Layout,
+        here: usize,
         handoffs: &Handoffs,
     ) -> Result<(), StartError> {
         self.let_proxy_accept(false);
@@ -212,7 +216,7 @@ impl Planes {
         let wakers = bells.iter().map(|bell| bell.clone().into()).collect();
         let partitions = layout.partitions(standby.partitions());
         let hosts = Hosts { shards, here, wakers };
-        let (plane, remotes) = standby.lead_as(restored, proposers, (&hosts, partitions));
+        let (plane, remotes) = standby.lead_as(restored, proposers, &hosts, partitions);
         current.leading = Some(plane);
         handoffs.open((layout, here), remotes, &bells);
         Ok(())

@@ -301,7 +301,7 @@ impl Proxy {
     ) -> io::Result<(Stream, Way)> {
         let targets = match route {
             Route::Leader(leader) => {
-                let (tunnel, kept) = self.open_for(leader, (port, client)).await?;
+                let (tunnel, kept) = self.open_for(leader, port, client).await?;
                 return Ok((tunnel, Way::Tunnel(kept)));
             }
             Route::Refuse(_) => &self.stand_in,

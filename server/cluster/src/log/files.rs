@@ -84,7 +84,7 @@ impl Files {
     }
 
     /// Adds an entry of a [kind](ringway_shards::storage::replicated) to the next write.
-    pub fn queue(&mut self, kind: u16, (index, term): (u64, u32), content: Bytes) {
+    pub fn queue(&mut self, kind: u16, index: u64, term: u32, content: Bytes) {
         let (partition, length, more) = (kind, content.len() as u32, u16::from(kind != VOTE));
         let header = EntryHeader { length, index, term, partition, more, ..EntryHeader::default() };
         self.queued_bytes += header.bytes();
@@ -152,12 +152,7 @@ impl Files {
 
     /// Adds the jobs that are due. The checkpoint includes the entries up to `base`, and the files
     /// with numbers below `logs_from`.
-    pub fn advance(
-        &mut self,
-        state: &HardState,
-        (base, logs_from): (u64, u64),
-        jobs: &mut Vec<Job>,
-    ) {
+    pub fn advance(&mut self, state: &HardState, base: u64, logs_from: u64, jobs: &mut Vec<Job>) {
         let included =
             self.used.partition_point(|it| it.file.data.stored.header.number < logs_from);
         if included > 0 {
@@ -207,7 +202,7 @@ impl Files {
             current.last = current.last.max(header.index);
         }
         let vote = [state.vote, state.commit].map(u64::to_le_bytes).concat();
-        self.queue(VOTE, (self.writes + 1, state.term as u32), vote.into());
+        self.queue(VOTE, self.writes + 1, state.term as u32, vote.into());
         self.at = Some(end + VOTE_BYTES as u64);
         (self.under_way, self.queued_bytes) = (Some(placed), 0);
         Some(Write { file, at, entries: self.queued.take()? })

@@ -64,7 +64,7 @@ impl Log {
 
     fn content(&self, found: Found<'_>) -> Result<bytes::Bytes, StorageError> {
         let file = self.files.numbered(found.file.stored.header.number as u32);
-        read_entry((&file.file, &file.data.stored), found.offset).map(|(_, content)| content)
+        read_entry(&file.file, &file.data.stored, found.offset).map(|(_, content)| content)
     }
 }
 

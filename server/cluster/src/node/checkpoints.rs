@@ -76,7 +76,7 @@ impl Node {
         if index > before.index && (frees_file || is_idle) {
             let term = log.term(index).expect("the entry is after the checkpoint") as u32;
             archive.set_may_free(index < log.last());
-            self.begin_checkpoint((index, term), log.roster_at(index), is_idle);
+            self.begin_checkpoint(index, term, log.roster_at(index), is_idle);
         }
     }
 
@@ -159,14 +159,14 @@ impl Node {
         // It also keeps the entries that are not known to be committed.
         self.note_payloads(self.log().last());
         let log = self.log();
-        self.begin_checkpoint((log.last() + 1, log.state.term as u32 + 1), roster, false);
+        self.begin_checkpoint(log.last() + 1, log.state.term as u32 + 1, roster, false);
         self.checkpoints.is_founding = true;
     }
 
     pub(crate) fn write_checkpoint_at(&mut self, index: u64) {
         if self.log().noted() >= index {
             let term = self.log().term(index).expect("the entry is after the checkpoint") as u32;
-            self.begin_checkpoint((index, term), self.log().roster_at(index), false);
+            self.begin_checkpoint(index, term, self.log().roster_at(index), false);
         }
     }
 
@@ -193,7 +193,8 @@ impl Node {
 
     pub(super) fn begin_checkpoint(
         &mut self,
-        (index, term): (u64, u32),
+        index: u64,
+        term: u32,
         roster: Roster,
         is_idle: bool,
     ) {

@@ -81,7 +81,7 @@ impl Node {
     }
 
     pub(crate) fn propose_roster(&mut self, roster: &Roster) {
-        self.append(vec![wire::entry((0, 0), Bytes::new(), roster.encode_to_vec().into())]);
+        self.append(vec![wire::entry(0, 0, Bytes::new(), roster.encode_to_vec().into())]);
     }
 
     /// Returns the index up to which the leader knows that a member has its log.

@@ -101,7 +101,7 @@ impl Node {
                 (room, has_more) = (room.saturating_sub(sections.len()), true);
                 let index = first + entries.len() as u64;
                 sharer.appended.push_back(index);
-                entries.push(wire::entry((index, term), sections, Bytes::new()));
+                entries.push(wire::entry(index, term, sections, Bytes::new()));
             }
         }
         if !entries.is_empty() {

@@ -150,7 +150,7 @@ impl Layout {
         if self.leads.is_empty() {
             return Partitions::across(count, &shards);
         }
-        Partitions::split((&self.groups, self.absent_groups()), &shards, |group| {
+        Partitions::split(&self.groups, self.absent_groups(), &shards, |group| {
             let lead = &self.leads[usize::from(group - 1)];
             self.hosts.iter().position(|it| it.id == lead.host).unwrap_or(0)
         })

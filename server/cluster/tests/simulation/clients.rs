@@ -85,17 +85,17 @@ impl Clients {
                 let message = number * PARTITIONS as u64 + partition as u64;
                 Some(Reply::Stored {
                     message,
-                    sequence: put((store, queue), (number, message), now),
+                    sequence: put(store, queue, number, message, now),
                     layout,
                 })
             }
             0..=4 if store.messages() < self.backlog && !self.puts_no_more => None,
-            0..=4 => take((store, queue), layout, now).map(Reply::Delivered),
+            0..=4 => take(store, queue, layout, now).map(Reply::Delivered),
             _ => {
                 // Some consumers fail.
                 let delivery = self.working[partition].pop().filter(|_| !chance.once_in(15))?;
                 self.done.insert(delivery.message);
-                let is_settled = acknowledge((store, queue), delivery.lease, now);
+                let is_settled = acknowledge(store, queue, delivery.lease, now);
                 let is_valid = layout >= delivery.at.0 && now.ms() < delivery.at.1 + LEASE_MS;
                 assert!(is_settled || !is_valid, "the lease of {delivery:?} has ended early");
                 is_settled.then_some(Reply::Acknowledged(delivery))
@@ -125,7 +125,7 @@ impl Clients {
     }
 
     /// A new leader must have what earlier ones have confirmed.
-    pub fn check_kept(&self, (partition, layout): (usize, LayoutId), messages: &BTreeSet<u64>) {
+    pub fn check_kept(&self, partition: usize, layout: LayoutId, messages: &BTreeSet<u64>) {
         let own = self.stored.iter().filter(|(it, _)| **it as usize % PARTITIONS == partition);
         for (message, _) in own.filter(|(_, stored)| **stored < layout) {
             assert!(messages.contains(message) || self.done.contains(message), "{message} is lost");
@@ -143,7 +143,7 @@ impl Clients {
 
     /// Returns the number of messages.
     pub fn check_all_delivered(&self) -> u64 {
-        (0..PARTITIONS).for_each(|it| self.check_kept((it, (u64::MAX, 0)), &BTreeSet::new()));
+        (0..PARTITIONS).for_each(|it| self.check_kept(it, (u64::MAX, 0), &BTreeSet::new()));
         self.stored.len() as u64
     }
 
@@ -176,7 +176,7 @@ impl Clients {
     }
 }
 
-fn put((store, queue): (&mut Store, QueueId), (number, message): (u64, u64), now: Now) -> u64 {
+fn put(store: &mut Store, queue: QueueId, number: u64, message: u64, now: Now) -> u64 {
     let (mut bytes, mut stored) = (Vec::new(), Stored::new());
     record::write(&mut bytes, &[Attribute::Key(&[(message % KEYS) as u8])], &message.to_le_bytes());
     let records = Records::parse(&bytes, 1).expect("a record");
@@ -185,7 +185,7 @@ fn put((store, queue): (&mut Store, QueueId), (number, message): (u64, u64), now
     stored.first_sequence()
 }
 
-fn take((store, queue): (&mut Store, QueueId), layout: LayoutId, now: Now) -> Option<Delivery> {
+fn take(store: &mut Store, queue: QueueId, layout: LayoutId, now: Now) -> Option<Delivery> {
     let (group, lease_ms, mut taken) = (GroupId::DEFAULT, LEASE_MS as u32, Taken::new());
     let take = Take {
         queue,
@@ -203,7 +203,7 @@ fn take((store, queue): (&mut Store, QueueId), layout: LayoutId, now: Now) -> Op
     Some(Delivery { message, sequence, deliveries, lease: taken.lease, at })
 }
 
-fn acknowledge((store, queue): (&mut Store, QueueId), lease: LeaseId, now: Now) -> bool {
+fn acknowledge(store: &mut Store, queue: QueueId, lease: LeaseId, now: Now) -> bool {
     let mut bytes = Vec::new();
     encode_settle(Kind::Ack, (queue, lease), &[Range { first: 0, count: 1 }], (0, 0), &mut bytes);
     let Ok(Split::Frame(frame)) = frame::split(&bytes, bytes.len()) else { panic!("no frame") };

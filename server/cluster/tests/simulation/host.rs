@@ -273,7 +273,7 @@ impl Host {
     }
 
     fn start(&self, shared: &mut Shared) -> Process {
-        let folder = Folder::open(self.folder.path(), shared.partitions(), (0, [self.id; 2]));
+        let folder = Folder::open(self.folder.path(), shared.partitions(), 0, [self.id; 2]);
         let archive = folder.and_then(|folder| Archive::open(Arc::new(folder), SIZES));
         let (archive, chance) = (archive.expect("it is intact"), &mut shared.chance);
         let real = shared.real_shards.map(|partitions| partitions.shards());

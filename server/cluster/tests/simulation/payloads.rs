@@ -73,5 +73,5 @@ pub fn filled_state(store: &Store, partition: usize, archive: &Archive) -> Optio
         }
         Ok::<_, Rejection>(())
     };
-    fill_in(&outlined, (&mut filled, usize::MAX), read).ok().map(|_| filled)
+    fill_in(&outlined, &mut filled, usize::MAX, read).ok().map(|_| filled)
 }

@@ -149,11 +149,7 @@ struct Hosts {
 }
 
 impl Hosts {
-    fn new(
-        (seed, splits): (u64, bool),
-        partitions: Partitions,
-        counts: Rc<RefCell<Counts>>,
-    ) -> Self {
+    fn new(seed: u64, splits: bool, partitions: Partitions, counts: Rc<RefCell<Counts>>) -> Self {
         let mut world =
             World::with_hosts(seed, None, if splits { &[3, 4, 5, 6] } else { &[3, 3, 5] });
         world.shared.real_shards = Some(partitions);
@@ -277,7 +273,7 @@ fn run(seed: u64, splits: bool, canary: Option<Canary>) -> Result<Report, Failur
 fn run_with(seed: u64, splits: bool, options: Options) -> Result<Report, Failure> {
     let counts = Rc::default();
     let hosts =
-        |partitions| Box::new(Hosts::new((seed, splits), partitions, Rc::clone(&counts))) as _;
+        |partitions| Box::new(Hosts::new(seed, splits, partitions, Rc::clone(&counts))) as _;
     let mut report = run_on(seed, options, hosts)
         .map_err(|failure| Failure { replay: format!("SEED={seed}"), ..failure })?;
     report.tally.append(&mut counts.take());

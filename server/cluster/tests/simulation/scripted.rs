@@ -155,7 +155,7 @@ fn a_recovery_keeps_entries_that_were_not_committed() {
 #[test]
 fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
     let path = tempfile::tempdir().expect("a temporary folder");
-    let folder = Arc::new(Folder::open(path.path(), 1, (0, [7, 7])).expect("it is empty"));
+    let folder = Arc::new(Folder::open(path.path(), 1, 0, [7, 7]).expect("it is empty"));
     let archive = Archive::open(folder, SIZES).expect("it is empty");
     let mut worker = Worker::new(archive.clone());
     let (address, clients) = Default::default();

@@ -139,7 +139,7 @@ fn a_backup_ends_all_groups_in_a_pause_without_another_layout() {
             world.pass(300);
             world.shared.now_ms < end_ms
         };
-        let report = back_up((&directory, &split), copy.path(), wait).expect("it is copied");
+        let report = back_up(&directory, &split, copy.path(), wait).expect("it is copied");
         assert_eq!((report.damages, world.shared.layout()), (vec![], layout), "seed {seed}");
         let last = |group| {
             let files = Snapshot::open(&path_of(copy.path(), group)).expect("it is readable");

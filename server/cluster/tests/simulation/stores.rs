@@ -129,7 +129,7 @@ impl Shards for Queues {
                     self.apply(from, entry.sections().expect("it is intact"), shared);
                 }
             }
-            Order::Lead(layout, here, proposers) => self.lead((&layout, here), proposers, shared),
+            Order::Lead(layout, here, proposers) => self.lead(&layout, here, proposers, shared),
             _ => unreachable!("the process obeys it"),
         }
         true
@@ -198,7 +198,8 @@ impl Shards for Queues {
 impl Queues {
     fn lead(
         &mut self,
-        (layout, here): (&Layout, usize),
+        layout: &Layout,
+        here: usize,
         proposers: Vec<Proposer>,
         shared: &mut Shared,
     ) {
@@ -223,7 +224,7 @@ impl Queues {
                     messages_of(replay.as_ref().unwrap_or(store), partition, archive)
                 {
                     let kept = state.iter().map(|it| it.0).collect();
-                    shared.clients.check_kept((partition, self.terms[partition]), &kept);
+                    shared.clients.check_kept(partition, self.terms[partition], &kept);
                 }
             }
             before.push(bundles.into_iter());
@@ -236,7 +237,7 @@ impl Queues {
             let mut stores = new_stores(partitions, number, 0);
             let mut all = new_stores(self.partitions, index, 0);
             before.iter_mut().filter_map(Iterator::next).for_each(|bundle| all.unpack(bundle));
-            stores.adopt(number, (all, index));
+            stores.adopt(number, all, index);
             let mut loader = Loader::new(self.archive.clone(), &mut stores);
             loader.add_groups(&archives, partitions);
             loader.cache().set_bytes_max(shared.chance.pick(&[0, u64::MAX]));

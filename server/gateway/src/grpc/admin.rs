@@ -84,7 +84,7 @@ pub async fn serve(
         "List" => {
             let ListRequest { cursor, limit, prefix } = messages.only().await?;
             let limit = if limit == 0 { LIST_ENTRIES_MAX } else { limit };
-            response(&queues.list((cursor, limit), &prefix).await?)
+            response(&queues.list(cursor, limit, &prefix).await?)
         }
         "Purge" => {
             let PurgeRequest { queue } = messages.only().await?;
@@ -161,7 +161,7 @@ async fn settle(
 ) -> Result<Settlement, Refused> {
     let lease = Named::read(lease)?;
     let ranges = lease.ranges((!messages.is_empty()).then_some(messages))?;
-    let settled = queues.settle_named((queue, lease), &ranges, nack_after_ms).await?;
+    let settled = queues.settle_named(queue, lease, &ranges, nack_after_ms).await?;
     let (stale, unknown) = (settled.stale, settled.unknown);
     Ok(Settlement { settled: settled.settled, stale, unknown })
 }

@@ -23,11 +23,11 @@ pub async fn finish(queues: &Queues, mut messages: Messages) -> Result<Response<
     let outcome = match &outcome {
         Some(Given::PostponedMs(delay_ms)) => {
             let (lease, ranges) = named()?;
-            return answer(queues.postpone((&queue, lease), &ranges, *delay_ms).await?.settled);
+            return answer(queues.postpone(&queue, lease, &ranges, *delay_ms).await?.settled);
         }
         Some(Given::Done(result)) => Outcome::Done(result),
         Some(Given::Failed(it)) => {
-            failed((&it.error, &it.traceback), (it.delay_ms, it.dead_letter), it.deliveries_max)?
+            failed(&it.error, &it.traceback, (it.delay_ms, it.dead_letter), it.deliveries_max)?
         }
         Some(Given::NotBegun(_)) => Outcome::NotBegun,
         Some(Given::Progress(message)) => Outcome::Progress(message),

@@ -59,7 +59,7 @@ pub async fn serve(
             let proto::ExtendOneRequest { queue, lease, message, lease_ms } =
                 messages.only().await?;
             let (own, lease_ms) =
-                queues.extend_one((&queue, Named::read(&lease)?), message, lease_ms).await?;
+                queues.extend_one(&queue, Named::read(&lease)?, message, lease_ms).await?;
             response(&proto::ExtendOneResponse { lease: own.to_string(), lease_ms })
         }
         "GetControls" => {
@@ -78,7 +78,7 @@ pub async fn serve(
         }
         "ListSchedules" => {
             let proto::ListSchedulesRequest { queue, name, cursor } = messages.only().await?;
-            let (schedules, next_cursor) = queues.schedules((&queue, &name), &cursor).await?;
+            let (schedules, next_cursor) = queues.schedules(&queue, &name, &cursor).await?;
             response(&proto::ListSchedulesResponse {
                 schedules: schedules.into_iter().map(schedule_of).collect(),
                 next_cursor: next_cursor.unwrap_or_default(),

@@ -70,7 +70,7 @@ pub async fn list(queues: &Queues, wanted: &Wanted) -> Result<Response<Body>, Re
     let (mut found, mut cursor) = (Vec::new(), wanted.cursor);
     for _ in 0..LOOKS_MAX {
         let left = wanted.limit - found.len() as u32;
-        let page = queues.list((cursor, left), prefix).await?;
+        let page = queues.list(cursor, left, prefix).await?;
         let fits = |name: &str| {
             name.starts_with(&wanted.prefix) && pattern.is_none_or(|pattern| pattern.matches(name))
         };

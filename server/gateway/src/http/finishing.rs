@@ -89,7 +89,7 @@ pub async fn respond(queues: &Queues, name: &str, body: &[u8]) -> Result<Respons
     let ranges = lease.ranges(report.messages.take())?;
     let it = match report.outcome()? {
         Some(outcome) => queues.finish((name, lease), &ranges, outcome).await?,
-        None => queues.postpone((name, lease), &ranges, report.delay_ms).await?,
+        None => queues.postpone(name, lease, &ranges, report.delay_ms).await?,
     };
     Ok(object!(StatusCode::OK, settled: it.settled, stale: it.stale, unknown: it.unknown))
 }
@@ -157,7 +157,7 @@ impl<'a> Report<'a> {
             Kind::Done => Outcome::Done(bytes),
             Kind::Failed => {
                 let retry = (self.delay_ms, self.dead_letter);
-                failed((&self.error, &self.traceback), retry, self.deliveries_max)?
+                failed(&self.error, &self.traceback, retry, self.deliveries_max)?
             }
             Kind::NotBegun => Outcome::NotBegun,
             Kind::Progress => Outcome::Progress(bytes),

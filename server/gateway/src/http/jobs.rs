@@ -112,7 +112,7 @@ pub async fn respond(
         }
         Action::Schedules => {
             let [name, cursor] = options(query, ["name", "cursor"])?.map(Option::unwrap_or_default);
-            let (schedules, next_cursor) = queues.schedules((queue, &name), &cursor).await?;
+            let (schedules, next_cursor) = queues.schedules(queue, &name, &cursor).await?;
             return Ok(object!(ok, schedules: schedules, next_cursor: next_cursor));
         }
         Action::History => return Ok(json::response(ok, &queues.history(queue).await?)),

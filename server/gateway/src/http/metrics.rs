@@ -246,7 +246,7 @@ async fn write_plane(
             let figures = queues.stat(*queue).await?;
             queues.hold(bytes_of(name.len(), OF_QUEUE, &figures))?;
             let summary: Summary = queues.control_of(*queue, &Ask::Summary {}).await?;
-            Ok((name, groups::read(queues, (name, *queue), &figures).await?, figures, summary))
+            Ok((name, groups::read(queues, name, *queue, &figures).await?, figures, summary))
         };
         match in_time(queues, figures).await {
             // It was deleted a moment ago.

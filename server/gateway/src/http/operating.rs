@@ -113,7 +113,7 @@ pub async fn respond(
         Action::Definition => {
             // Only users who operate the server may list bindings.
             let (name, may) = (only("queue")?, queues.session.may(Permission::Operate, ""));
-            let begin = async |id| Document::begin(queues, (&name, id), may).await;
+            let begin = async |id| Document::begin(queues, &name, id, may).await;
             let document = queues.on_existing(&name, begin).await?;
             json::of_type("application/json", ok, body_of(queues, document).await?)
         }

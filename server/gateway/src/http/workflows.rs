@@ -226,7 +226,7 @@ fn wanted(query: &str) -> Result<(List, Option<String>), Problem> {
 async fn list(queues: &Queues) -> Result<Response<Body>, Problem> {
     let (mut found, mut cursor) = (Vec::new(), 0);
     loop {
-        let page = queues.list((cursor, LIST_ENTRIES_MAX), "").await?;
+        let page = queues.list(cursor, LIST_ENTRIES_MAX, "").await?;
         for queue in page.queues.iter().filter(|it| queues.session.may(Permission::Take, &it.name))
         {
             let Some(workflow) = queue.name.strip_suffix(SUFFIX) else { continue };

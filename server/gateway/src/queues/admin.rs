@@ -49,7 +49,7 @@ impl Queues {
         let mut cursor = 0;
         loop {
             let page;
-            (cursor, page) = self.list_ids((cursor, LIST_ENTRIES_MAX), name).await?;
+            (cursor, page) = self.list_ids(cursor, LIST_ENTRIES_MAX, name).await?;
             let is_found = page.iter().any(|(listed, _)| listed == name);
             if is_found || cursor == 0 {
                 return Ok(is_found);
@@ -106,7 +106,8 @@ impl Queues {
     /// The cursor of the next page, and the names and ids in this one.
     pub async fn list_ids(
         &self,
-        (cursor, limit): (u64, u32),
+        cursor: u64,
+        limit: u32,
         prefix: &str,
     ) -> Result<(u64, Vec<(String, QueueId)>), Refused> {
         let page = read!(Reply::Page { next_cursor, entries } => {
@@ -119,7 +120,8 @@ impl Queues {
     /// A page of the server's queues. A spread queue has the figures of all its parts.
     pub async fn list(
         &self,
-        (cursor, limit): (u64, u32),
+        cursor: u64,
+        limit: u32,
         prefix: &str,
     ) -> Result<ListResponse, Refused> {
         let page = read!(Reply::Page { next_cursor, entries } => {

@@ -15,7 +15,8 @@ const TEXT_BYTES_MAX: usize = 256 << 10;
 
 /// The outcome of a job that has failed. Without a delay, the queue decides on the pause.
 pub fn failed<'a>(
-    (error, traceback): (&'a str, &'a str),
+    error: &'a str,
+    traceback: &'a str,
     (delay_ms, dead_letter): (u32, bool),
     deliveries_max: u32,
 ) -> Result<Outcome<'a>, Refused> {
@@ -57,7 +58,8 @@ impl Queues {
     /// Lets a message of a lease run again after a delay, without using an attempt.
     pub async fn postpone(
         &self,
-        (name, lease): (&str, Named),
+        name: &str,
+        lease: Named,
         ranges: &[Range],
         delay_ms: u32,
     ) -> Result<Settlement, Refused> {

@@ -92,7 +92,8 @@ impl Queues {
     /// queues, all names, or the first page.
     pub async fn schedules(
         &self,
-        (queue, name): (&str, &str),
+        queue: &str,
+        name: &str,
         cursor: &str,
     ) -> Result<(Vec<FullSchedule>, Option<String>), Refused> {
         let mut next = (!cursor.is_empty()).then(|| read_cursor(cursor)).transpose()?;

@@ -48,7 +48,8 @@ impl Queues {
     /// refused with [`Code::Stale`] if it comes too late for any of its messages.
     pub async fn settle_named(
         &self,
-        (queue, lease): (&str, Named),
+        queue: &str,
+        lease: Named,
         ranges: &[Range],
         nack_after_ms: Option<u32>,
     ) -> Result<Settlement, Refused> {
@@ -76,7 +77,8 @@ impl Queues {
     /// Gives one message of a lease its own lease. Returns that, and how long it lasts.
     pub async fn extend_one(
         &self,
-        (queue, from): (&str, Named),
+        queue: &str,
+        from: Named,
         index: u32,
         lease_ms: u32,
     ) -> Result<(Named, u32), Refused> {

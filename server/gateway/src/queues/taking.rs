@@ -183,7 +183,7 @@ impl Queues {
                 let bytes = long.iter().map(|(_, length)| *length as usize).sum();
                 let time_ms = self.shard.config.request_ms;
                 // Rare and large: it would make every take's future larger.
-                Box::pin(share.wait_for(bytes, (&self.session, time_ms))).await?;
+                Box::pin(share.wait_for(bytes, &self.session, time_ms)).await?;
                 return Ok(Taken { queue, reply, share, follower, trailers: Vec::new() });
             };
             // All of it goes back as if it had not been taken. That is done when its shard has

@@ -92,7 +92,7 @@ impl<'a> Call<'a> {
         let after = self.input.text("NextToken")?.unwrap_or_default();
         let (mut names, mut cursor) = (BTreeSet::new(), 0);
         loop {
-            let (next, page) = self.queues.list_ids((cursor, LIST_ENTRIES_MAX), prefix).await?;
+            let (next, page) = self.queues.list_ids(cursor, LIST_ENTRIES_MAX, prefix).await?;
             for (name, id) in page {
                 let suffixes = [DEAD_LETTER_SUFFIX, ringway_workflows::SUFFIX];
                 let is_hidden = is_internal(&name) || suffixes.iter().any(|it| name.ends_with(it));

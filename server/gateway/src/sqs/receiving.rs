@@ -194,7 +194,7 @@ impl Call<'_> {
             out.begin_item("Message");
             out.digits("ReceiptHandle", &Handle::of(queue, lease, at, message).write());
             self.write_content(queue, message, wanted, out).await?;
-            self.write_history(queue, (message, times.get(at as usize)), wanted, out);
+            self.write_history(queue, message, times.get(at as usize), wanted, out);
             out.end_item("Message");
         }
         out.end_list();
@@ -253,7 +253,8 @@ impl Call<'_> {
     fn write_history(
         &self,
         queue: &Queue,
-        (message, times): (&TakenMessage<'_>, Option<&Found>),
+        message: &TakenMessage<'_>,
+        times: Option<&Found>,
         wanted: &Wanted<'_>,
         out: &mut Output,
     ) {

@@ -134,7 +134,8 @@ impl Document {
     /// Reads all but the schedules.
     pub async fn begin<S: Server>(
         server: &S,
-        (name, id): (&str, QueueId),
+        name: &str,
+        id: QueueId,
         with_bindings: bool,
     ) -> Result<Self, S::Error> {
         let mut bindings =

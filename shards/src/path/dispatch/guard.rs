@@ -129,7 +129,7 @@ impl<S> Dispatcher<'_, S> {
             let gate = Rc::clone(&self.performer.gate);
             let mut pending = pending(&gate, connection, kind, frame);
             for subject in [first, second].into_iter().flatten() {
-                self.check(&gate, (user, kind), subject, &mut pending)?;
+                self.check(&gate, user, kind, subject, &mut pending)?;
             }
             if let Some(pending) = pending.filter(|_| is_followed) {
                 connection.trail.get_or_insert_default().add(pending);
@@ -148,7 +148,8 @@ impl<S> Dispatcher<'_, S> {
     fn check(
         &mut self,
         gate: &Gate,
-        (user, kind): (UserId, Kind),
+        user: UserId,
+        kind: Kind,
         (subject, permission): (Subject<'_>, Option<Permission>),
         pending: &mut Option<Pending>,
     ) -> Result<(), Halt> {

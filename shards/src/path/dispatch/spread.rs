@@ -69,10 +69,10 @@ impl<S> Dispatcher<'_, S> {
                 let (parts, now_ns) = (spread.parts.len(), self.performer.now.ns);
                 let Ok(Request::Take(take)) = Request::decode(frame) else { return None };
                 let stays = |(at, _): &(usize, QueueId)| {
-                    !self.performer.spreads.begins_visit(take.queue, (*at, parts), now_ns)
+                    !self.performer.spreads.begins_visit(take.queue, *at, parts, now_ns)
                 };
                 let own = own.filter(stays).map(|(_, part)| part);
-                self.take_spread(connection, peer, (take, own), frame)
+                self.take_spread(connection, peer, take, own, frame)
             }
             Route::Subscribe => {
                 let Ok(Request::Subscribe(subscribe)) = Request::decode(frame) else { return None };
@@ -122,7 +122,7 @@ impl<S> Dispatcher<'_, S> {
     ) -> Flow {
         let shard = self.performer.stores.partitions().shard_of(part);
         if shard != self.performer.shard {
-            return self.forward(connection, peer, (shard, Some(part)), frame);
+            return self.forward(connection, peer, shard, Some(part), frame);
         }
         let asker = self.asker(connection, peer, frame.header);
         let outbox = &mut connection.outbox;
@@ -136,7 +136,8 @@ impl<S> Dispatcher<'_, S> {
         &mut self,
         connection: &mut Connection<S>,
         peer: u64,
-        (take, own): (Take, Option<QueueId>),
+        take: Take,
+        own: Option<QueueId>,
         frame: Frame<'_>,
     ) -> Flow {
         if let Some(queue) = own {

@@ -72,9 +72,9 @@ impl<S> Dispatcher<'_, S> {
     ) -> usize {
         let Some(first) = Single::first(bytes) else { return 0 };
         if self.handoffs.shards() > 1 && self.other_shard(first.queue).is_some() {
-            self.forward_singles((connection, peer), bytes)
+            self.forward_singles(connection, peer, bytes)
         } else {
-            self.serve_singles((connection, peer), bytes)
+            self.serve_singles(connection, peer, bytes)
         }
     }
 
@@ -88,11 +88,7 @@ impl<S> Dispatcher<'_, S> {
 
     /// Serves one series after the other, until a request needs the usual path.
     #[inline(never)]
-    fn serve_singles(
-        &mut self,
-        (connection, peer): (&mut Connection<S>, u64),
-        bytes: &[u8],
-    ) -> usize {
+    fn serve_singles(&mut self, connection: &mut Connection<S>, peer: u64, bytes: &[u8]) -> usize {
         if !is_unhindered(connection) {
             return 0;
         }
@@ -127,7 +123,8 @@ impl<S> Dispatcher<'_, S> {
     #[inline(never)]
     fn forward_singles(
         &mut self,
-        (connection, peer): (&mut Connection<S>, u64),
+        connection: &mut Connection<S>,
+        peer: u64,
         bytes: &[u8],
     ) -> usize {
         // The rate of a user is counted on the shard of the connection, put by put.
@@ -163,7 +160,7 @@ impl<S> Dispatcher<'_, S> {
             FastPath::ForwardSeries.note();
             let frames = rest.split_off(..length).expect("they are complete");
             let asker = (peer, connection.identity, promise);
-            self.handoffs.ask_encoded(shard, asker, (frames, count), self.performer.stats());
+            self.handoffs.ask_encoded(shard, asker, frames, count, self.performer.stats());
             connection.asks_elsewhere |= promise.bytes > 0;
         }
         connection.frames += u64::from(connection.elsewhere - before);

@@ -138,7 +138,7 @@ fn take_allowance(performer: &mut Performer, asker: Asker, body: &[u8]) -> Resul
     let mut reader = Reader::new(body);
     let (queue, id) = (QueueId(reader.u64()?), SubscriptionId(reader.u64()?));
     let allowance = Allowance { messages: reader.u64()? as u32, delay_ns: reader.u64()? };
-    performer.stores.of(queue).allow((queue, id), asker.origin, allowance, performer.now);
+    performer.stores.of(queue).allow(queue, id, asker.origin, allowance, performer.now);
     Ok(())
 }
 

@@ -164,7 +164,7 @@ impl<'a> Runner<'a> {
         pushed: bool,
         write: impl FnOnce(&mut Performer, &mut Outgoing) -> Performed,
     ) {
-        self.keep_reply((peer, pushed), write);
+        self.keep_reply(peer, pushed, write);
         self.read_replies();
     }
 
@@ -296,7 +296,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Sends a shard a request of a kind that clients can send as well.
-    pub(super) fn ask_request(&mut self, (shard, part): (usize, u32), request: &Request<'_>) {
+    pub(super) fn ask_request(&mut self, shard: usize, part: u32, request: &Request<'_>) {
         self.ask_frame(shard, |out| request.encode(ALONE, part, out));
     }
 
@@ -320,9 +320,7 @@ impl<'a> Runner<'a> {
         // The connection's shard has checked and counted the promise for this request.
         let asker = Asker { origin, wait_bytes: UNLIMITED, may_pin: false };
         let frame = Frame { header, body: &asked[HEADER_BYTES..] };
-        self.keep_reply((peer, false), |performer, out| {
-            among::perform(performer, asker, frame, out)
-        });
+        self.keep_reply(peer, false, |performer, out| among::perform(performer, asker, frame, out));
         asked.clear();
         self.operations.request = asked;
     }
@@ -331,7 +329,8 @@ impl<'a> Runner<'a> {
     /// to wait.
     fn keep_reply(
         &mut self,
-        (peer, pushed): (u64, bool),
+        peer: u64,
+        pushed: bool,
         write: impl FnOnce(&mut Performer, &mut Outgoing) -> Performed,
     ) {
         let bytes = std::mem::take(&mut self.operations.replies);
@@ -504,8 +503,8 @@ impl Runner<'_> {
             | Request::Delete { queue }
             | Request::Pause { queue, .. }
             | Request::Groups { queue }
-            | Request::Remove { queue, .. } => self.gather(origin, queue, (request, frame)),
-            Request::Group(change) => self.gather(origin, change.queue, (request, frame)),
+            | Request::Remove { queue, .. } => self.gather(origin, queue, request, frame),
+            Request::Group(change) => self.gather(origin, change.queue, request, frame),
             Request::Browse(browse) => self.browse_part(origin, browse),
             Request::Subscribe(subscribe) => self.push_from_parts(origin, subscribe),
             _ => Err(Route::of(frame).check().err().unwrap_or(NO_OPERATION)),

@@ -130,7 +130,7 @@ impl Runner<'_> {
         if let Some(shard) = self.full(fences.iter().chain([&queue]))? {
             return Ok(Begun::Full(shard));
         }
-        Ok(self.pass_to(asked, Some(Held::Everything), (shard, fences), frame))
+        Ok(self.pass_to(asked, Some(Held::Everything), shard, fences, frame))
     }
 
     /// Tells the home shard of a spread queue that a part of it on this shard has created a
@@ -146,7 +146,8 @@ impl Runner<'_> {
         self.pass_to(
             (self.no_origin(), Kind::Alter),
             None,
-            (self.shard_of(queue), Vec::new()),
+            self.shard_of(queue),
+            Vec::new(),
             frame,
         );
     }
@@ -155,7 +156,8 @@ impl Runner<'_> {
         &mut self,
         asked: (Origin, Kind),
         held: Option<Held>,
-        (shard, fences): (usize, Vec<QueueId>),
+        shard: usize,
+        fences: Vec<QueueId>,
         frame: Frame<'_>,
     ) -> Begun {
         let header = Header { stream: 0, ..frame.header };

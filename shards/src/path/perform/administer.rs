@@ -77,7 +77,7 @@ impl Performer {
             }
             Request::Stat { queue } => self.stat(ids, queue, out)?,
             Request::List { cursor, limit, prefix } => {
-                self.list(asker, (cursor, limit), prefix, out);
+                self.list(asker, cursor, limit, prefix, out);
             }
             Request::Ping => {
                 frame::write(out, Header::reply(kind, Code::Ok, ids.0, ids.1), |_| ());
@@ -181,7 +181,7 @@ impl Performer {
         let (mut count, mut entries) = (0, Vec::new());
         self.stores.get(queue).groups(queue, |group, flags, name, figures| {
             count += 1;
-            reply::group_entry(&mut entries, (group, flags), name, figures);
+            reply::group_entry(&mut entries, group, flags, name, figures);
         })?;
         reply::groups(out, ids, (count, GROUP_COLUMNS.len()), |out| {
             out.extend_from_slice(&entries)
@@ -326,7 +326,7 @@ impl Performer {
 
     /// Writes a page of the queues of this shard that the user may see, and that are served.
     /// Internal queues need a prefix that asks for them.
-    fn list(&mut self, asker: Asker, (cursor, limit): (u64, u32), prefix: &str, out: &mut Vec<u8>) {
+    fn list(&mut self, asker: Asker, cursor: u64, limit: u32, prefix: &str, out: &mut Vec<u8>) {
         let Origin { identity, stream, request, .. } = asker.origin;
         let header = Header::reply(Kind::List, Code::Ok, stream, request);
         let gate = Rc::clone(&self.gate);

@@ -74,7 +74,7 @@ impl Performer {
                 Ok(Some(to_json(&store.list_jobs(queue, &list, owner.as_deref(), now)?)))
             }
             Ask::Wait(wait) => {
-                Ok(store.wait_for_job(queue, (&wait, owner.as_deref()), origin, now)?)
+                Ok(store.wait_for_job(queue, &wait, owner.as_deref(), origin, now)?)
             }
             Ask::WaitWatch(wait) => Ok(store.wait_for_watch(queue, &wait, origin, now)?),
             Ask::Queue(OfQueue::Attempt { id, lease_ms }) => {
@@ -133,10 +133,10 @@ impl Performer {
             }
             Ask::Delete(id) => return Ok(to_json(&store.delete_job(queue, &id, now)?)),
             Ask::Schedules(list) => {
-                return Ok(to_json(&self.schedules(user, (queue, false), &list)?));
+                return Ok(to_json(&self.schedules(user, queue, false, &list)?));
             }
             Ask::AllSchedules(list) => {
-                return Ok(to_json(&self.schedules(user, (queue, true), &list)?));
+                return Ok(to_json(&self.schedules(user, queue, true, &list)?));
             }
             Ask::Usage(start) => return Ok(to_json(&self.usage(user, queue, start.position)?)),
             Ask::Survey(ask) => return Ok(to_json(&self.survey(user, partition, &ask))),
@@ -152,7 +152,7 @@ impl Performer {
             }
             Ask::Queue(ask) => return self.answer_about_queue(user, queue, ask),
             Ask::SetSchedule(rule) => {
-                store.set_schedule(queue, (&rule, gate.name_of(user).as_deref()), now)?
+                store.set_schedule(queue, &rule, gate.name_of(user).as_deref(), now)?
             }
             Ask::RemoveSchedule(name) => store.remove_schedule(queue, &name, now)?,
             Ask::PauseSchedule(name) => store.pause_schedule(queue, &name, true, now)?,
@@ -220,7 +220,8 @@ impl Performer {
     fn schedules(
         &self,
         user: UserId,
-        (queue, all): (QueueId, bool),
+        queue: QueueId,
+        all: bool,
         list: &List,
     ) -> Result<Page, Refused> {
         let shows = |name: &str| self.gate.shows(user, name);
@@ -228,7 +229,7 @@ impl Performer {
             owner(&self.gate, user, queue).is_none_or(|name| Some(&*name) == of_schedule)
                 || self.gate.watches(user, queue)
         };
-        let mut page = self.stores.get(queue).schedules((queue, all), list, shows, is_own)?;
+        let mut page = self.stores.get(queue).schedules(queue, all, list, shows, is_own)?;
         page.schedules.iter_mut().for_each(|schedule| self.hide_payload(user, schedule));
         let next = queue.partition() + 1;
         if all && page.next.is_none() && self.stores.partitions().has(next) {

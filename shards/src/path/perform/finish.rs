@@ -186,7 +186,7 @@ impl Performer {
             End::Acknowledge => (Some(Kind::Ack), stores.of(queue).ack(&settle, *now, verdicts)?),
             End::Fail(after_failure) => {
                 let failed =
-                    stores.of(queue).fail((&finish, &settle), after_failure, *now, verdicts)?;
+                    stores.of(queue).fail(&finish, &settle, after_failure, *now, verdicts)?;
                 (Some(Kind::Nack), failed)
             }
             End::Return => {

@@ -62,8 +62,7 @@ impl Performer {
         out: &mut Outgoing,
     ) -> Performed {
         let served = self.write_portion(frame, out).map(|()| Performed::Answered);
-        served
-            .unwrap_or_else(|why| self.park_or_refuse((asker, frame), (Some(Kind::Move), why), out))
+        served.unwrap_or_else(|why| self.park_or_refuse(asker, frame, Some(Kind::Move), why, out))
     }
 
     /// Carries out the request `MOVED` of an operation.

@@ -28,8 +28,10 @@ impl Performer {
     #[cold]
     pub(super) fn park_or_refuse(
         &mut self,
-        (asker, frame): (Asker, Frame<'_>),
-        (kind, why): (Option<Kind>, Rejection),
+        asker: Asker,
+        frame: Frame<'_>,
+        kind: Option<Kind>,
+        why: Rejection,
         out: &mut Outgoing,
     ) -> Performed {
         let cache = self.cache.as_ref().filter(|_| why == COLD);

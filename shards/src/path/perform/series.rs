@@ -72,7 +72,7 @@ impl Performer {
         }
         // A put that arrives alone pays for the rates of its user on the usual path.
         let is_stored = !self.gate.has_users()
-            && self.put_as_batch(origin, (first.queue, first.record), &[first.ids], out);
+            && self.put_as_batch(origin, first.queue, first.record, &[first.ids], out);
         if is_stored { (1, bytes.len()) } else { (0, 0) }
     }
 
@@ -107,7 +107,7 @@ impl Performer {
             rest = after;
         }
         let mut done = (gathered.count(), bytes.len() - rest.len());
-        if done.0 > 0 && self.put_as_batch(origin, (queue, &gathered.records), &gathered.ids, out) {
+        if done.0 > 0 && self.put_as_batch(origin, queue, &gathered.records, &gathered.ids, out) {
             let paid =
                 self.gate.pay(origin.identity.user, done.0 as u32, gathered.body_bytes() as usize);
             paid.expect("the shard has counted them in advance");
@@ -126,7 +126,8 @@ impl Performer {
     fn put_as_batch(
         &mut self,
         origin: &Origin,
-        (queue, records): (QueueId, &[u8]),
+        queue: QueueId,
+        records: &[u8],
         requests: &[(u32, u32)],
         out: &mut Vec<u8>,
     ) -> bool {

@@ -43,9 +43,7 @@ impl Performer {
             Ask::Define(definition) => {
                 self.redefine(user, queue, definition).map(|()| to_json(&()))?
             }
-            Ask::Create(name, definition) => {
-                to_json(&self.create(user, (queue, &name), definition)?)
-            }
+            Ask::Create(name, definition) => to_json(&self.create(user, queue, &name, definition)?),
             Ask::Deliveries(deliveries) => to_json(&self.step_delivered(queue, &deliveries)?),
             Ask::ExtendOne { lease, index, lease_ms } => {
                 to_json(&store.extend_one(queue, (LeaseId(lease), index), lease_ms, now)?)
@@ -84,7 +82,8 @@ impl Performer {
     fn create(
         &mut self,
         user: UserId,
-        (partition, name): (QueueId, &str),
+        partition: QueueId,
+        name: &str,
         definition: Definition,
     ) -> Result<bool, Refused> {
         self.may_administer(user, name)?;

@@ -162,7 +162,7 @@ impl Performer {
             are_deferred.extend(is_leased.then_some(is_deferred));
             if !is_deferred && self.may_reach_workflow(take.queue, &record) {
                 let store = self.stores.of(take.queue);
-                store.pass_to_workflow(take.queue, (&record, sequence), self.now);
+                store.pass_to_workflow(take.queue, &record, sequence, self.now);
             }
         }
         let (store, lease) = (self.stores.of(take.queue), (take.queue, delivery.lease));

@@ -66,7 +66,7 @@ struct Directory {
 impl Directory {
     fn new() -> Self {
         let path = tempfile::tempdir().expect("a temporary directory");
-        let folder = Folder::open(path.path(), PARTITIONS, (1, [1, 2])).expect("it is empty");
+        let folder = Folder::open(path.path(), PARTITIONS, 1, [1, 2]).expect("it is empty");
         Self { path, folder: Arc::new(folder), last: 0 }
     }
 
@@ -234,7 +234,7 @@ fn checkpoints_are_checked_and_copied() {
     let sizes = FileSizes { log_bytes: 1 << 20, checkpoint_bytes: 1 };
     let archive = Archive::open(directory.folder.clone(), sizes).expect("it is whole");
     let mut stores = Stores::new(Partitions::new(PARTITIONS, 1), 0, config());
-    recover(&archive, 0, (&mut stores, &Progress::default())).expect("it is whole");
+    recover(&archive, 0, &mut stores, &Progress::default()).expect("it is whole");
     assert!(open_files(&archive, 1, config()).expect("there is room").1.step());
     directory.add_log(3, &changes[4..]);
     assert_eq!(directory.check(), (vec![], recoverable(6, 5, true)));

@@ -115,7 +115,7 @@ impl Remains {
         let owner = if remains.is_of_cluster { CLUSTER } else { ALL };
         let original = newest.remove(&owner);
         newest.retain(|_, _| !remains.is_of_cluster);
-        let chosen = remains.choose(folder, (owner, original))?;
+        let chosen = remains.choose(folder, owner, original)?;
         if let Some(checkpoint) = chosen {
             let file = |name @ (kind, owner, number)| {
                 files.get(&name).map(|it| it.0.clone()).unwrap_or_else(|| {
@@ -157,7 +157,8 @@ impl Remains {
     fn choose(
         &mut self,
         folder: &Folder,
-        (owner, original): (u16, Option<&(Arc<DataFile>, u32)>),
+        owner: u16,
+        original: Option<&(Arc<DataFile>, u32)>,
     ) -> Result<Option<FileHeader>, StorageError> {
         let path = folder.path().join(CHECKPOINT_COPY);
         let header =

@@ -97,7 +97,7 @@ impl Partition {
                 if next > first {
                     // A read fails, since this byte is beyond the end of the file.
                     let run = StoredRun { key, first, count: (next - first) as u32 };
-                    places.push(key, Extent::new(run, &[0], (hollow, hollow.length())));
+                    places.push(key, Extent::new(run, &[0], hollow, hollow.length()));
                 }
                 first = next + u64::from(count);
             }

@@ -18,14 +18,14 @@ fn the_next_takes_over_from_a_subscriber_that_goes() {
         producer.put(queue, &["a", "b"]);
         let (leases, payloads) = first.pushed_messages(2);
         assert_eq!(payloads, ["a", "b"]);
-        first.ack(queue, (leases[0].0, 1));
+        first.ack(queue, leases[0].0, 1);
         second.is_quiet();
         first.reset();
         let (lease, payloads, deliveries) = second.pushed().texts();
         assert_eq!((&payloads.join(" ")[..], deliveries), ("b", 2));
         producer.put(queue, &["c"]);
         assert_eq!(second.pushed_messages(1).1, ["c"]);
-        second.ack(queue, (lease, 1));
+        second.ack(queue, lease, 1);
         // Whoever unsubscribes makes room for the next, too.
         let mut third = Peer::connect(plane);
         third.subscribe(one).expect("room for one");

@@ -19,7 +19,7 @@ fn pushes_go_on_as_far_as_the_credit_goes() {
         assert_eq!((&payloads.join(" ")[..], deliveries), ("a b c", 1));
         consumer.is_quiet();
         // What is acknowledged brings as much again.
-        consumer.ack(queue, (lease, 2));
+        consumer.ack(queue, lease, 2);
         let (_, more) = consumer.pushed_messages(2);
         assert_eq!(more, ["d", "e"]);
         assert_eq!(consumer.unsubscribe(queue, subscription), 3);

@@ -23,7 +23,7 @@ fn held_puts_are_stored_in_order_as_room_comes() {
         for (number, payload, sequence) in [(Some(b), "a", 1), (Some(c), "b", 2), (None, "c", 0)] {
             let (lease, payloads, _) = consumer.take(queue, GroupId::DEFAULT, 0).texts();
             assert_eq!(payloads, [payload]);
-            consumer.ack(queue, (lease, 1));
+            consumer.ack(queue, lease, 1);
             let Some(number) = number else { continue };
             match producer.reply_to(number).reply() {
                 Reply::Put(receipt) => assert_eq!(receipt.first_sequence, sequence),
@@ -47,7 +47,7 @@ fn a_held_put_of_a_connection_that_goes_is_dropped() {
         goes.reset();
         consumer.until(queue, "held_puts", 1);
         let (lease, ..) = consumer.take(queue, GroupId::DEFAULT, 0).texts();
-        consumer.ack(queue, (lease, 1));
+        consumer.ack(queue, lease, 1);
         assert!(matches!(stays.reply_to(waits).reply(), Reply::Put(_)));
         assert_eq!(consumer.take(queue, GroupId::DEFAULT, 0).texts().1, ["c"]);
     });

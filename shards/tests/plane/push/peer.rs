@@ -111,7 +111,7 @@ impl Peer {
 
     /// Declares a queue of a shard.
     pub fn declare(&mut self, shard: usize, stem: &str, options: QueueOptions) -> QueueId {
-        let name = name_on((shard, self.shards), stem);
+        let name = name_on(shard, self.shards, stem);
         match self.ask(Request::Declare { name: &name, options: Some(options) }).reply() {
             Reply::Declared { queue, .. } => queue,
             other => panic!("{other:?}"),
@@ -164,7 +164,7 @@ impl Peer {
     }
 
     /// Acknowledges the first messages of a lease.
-    pub fn ack(&mut self, queue: QueueId, (lease, count): (LeaseId, u32)) {
+    pub fn ack(&mut self, queue: QueueId, lease: LeaseId, count: u32) {
         let (number, mut bytes) = (self.client.number(), Vec::new());
         let all = [Range { first: 0, count }];
         encode_settle(Kind::Ack, (queue, lease), &all, (0, number), &mut bytes);

@@ -138,7 +138,7 @@ impl Servers {
                 let (leader, any) = (hosts.whole()?, chance.below(hosts.servers.len()));
                 let host = if chance.once_in(2) { leader } else { any };
                 let under_way = hosts.reshape(chance)?;
-                cause((fault, host), hosts, chance, meanwhile)?;
+                cause(fault, host, hosts, chance, meanwhile)?;
                 hosts.whole()?;
                 Ok(format!("host {host}, while host {leader} led{under_way}"))
             }

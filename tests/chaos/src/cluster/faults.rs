@@ -17,7 +17,8 @@ const STALL_MS: (u64, u64) = (400, 950);
 
 /// Causes a fault on a host and removes it again. `meanwhile` waits until all clients have worked.
 pub fn cause(
-    (fault, host): (Fault, usize),
+    fault: Fault,
+    host: usize,
     hosts: &mut Hosts,
     chance: &mut Chance,
     mut meanwhile: impl FnMut() -> Result<(), String>,

@@ -158,7 +158,7 @@ impl Run<'_> {
         for host in 0..self.hosts.servers.len() {
             self.hosts.whole()?;
             let work = || member::await_work(members);
-            faults::cause((Fault::DrainServer, host), &mut self.hosts, &mut self.chance, work)?;
+            faults::cause(Fault::DrainServer, host, &mut self.hosts, &mut self.chance, work)?;
             println!("{:8.1} s  host {host} is upgraded", self.began.elapsed().as_secs_f64());
         }
         Ok(())
@@ -180,7 +180,7 @@ impl Run<'_> {
             *self.report.faults.entry(fault).or_default() += 1;
             let before = self.hosts.received_bytes()?;
             let probe = Probe::start(&self.hosts, fault, host)?;
-            faults::cause((fault, host), &mut self.hosts, &mut self.chance, || {
+            faults::cause(fault, host, &mut self.hosts, &mut self.chance, || {
                 member::await_work(members)
             })?;
             probe.into_iter().for_each(|probe| self.pauses.add(probe));

@@ -135,7 +135,7 @@ fn delivery(
     let counts = (delivery.count(), delivery.dropped);
     let runs = messages.iter().map(|(run, _)| *run);
     frame::write(out, frame.header, |out| {
-        delivery_prefix(out, (delivery.lease, delivery.lease_ms), counts, runs);
+        delivery_prefix(out, delivery.lease, delivery.lease_ms, counts, runs);
         messages.iter().for_each(|(_, record)| out.extend_from_slice(record));
     });
 }

@@ -59,7 +59,8 @@ impl Reads {
         slot: (usize, u32),
         (file, at): (&Arc<File>, u64),
         (buffer, range): (Vec<u8>, Range<usize>),
-        (faults, now_ns): (&StorageFaults, u64),
+        faults: &StorageFaults,
+        now_ns: u64,
     ) -> bool {
         assert!(!buffer[range.clone()].is_empty(), "the read in {slot:?} asks for nothing");
         self.bytes += range.len() as u64;

@@ -57,7 +57,7 @@ impl Network {
             (Stage::Asked | Stage::Ended, _) => {}
             (_, &Work::Accept { listener }) => self.progress_accept(shard, index, listener),
             (_, &Work::Receive { connection, size }) => {
-                self.progress_receive(shard, index, (connection, size));
+                self.progress_receive(shard, index, connection, size);
             }
             (_, &Work::Send { connection, .. }) => self.progress_send(shard, index, connection),
             (_, Work::Disk) => {
@@ -66,7 +66,7 @@ impl Network {
                 }
                 let result = {
                     let hidden = self.canary == Some(Canary::SyncRepeated);
-                    self.disk.complete(shard, (self.faults.disk_error, hidden))
+                    self.disk.complete(shard, self.faults.disk_error, hidden)
                 };
                 self.end(shard, index, result);
             }
@@ -81,14 +81,15 @@ impl Network {
 
     /// The terminal completion of an operation, without a buffer.
     fn end(&mut self, shard: usize, index: usize, result: i32) {
-        self.post(shard, index, (result, false), None);
+        self.post(shard, index, result, false, None);
     }
 
     fn post(
         &mut self,
         shard: usize,
         index: usize,
-        (result, more): (i32, bool),
+        result: i32,
+        more: bool,
         received: Option<(BufferId, Vec<u8>)>,
     ) {
         let kernel = &mut self.kernels[shard];
@@ -133,15 +134,10 @@ impl Network {
         }
         self.listeners[listener].pop_front();
         self.connections[number].server = ServerEnd::Named;
-        self.post(shard, index, (number as i32, false), None);
+        self.post(shard, index, number as i32, false, None);
     }
 
-    fn progress_receive(
-        &mut self,
-        shard: usize,
-        index: usize,
-        (number, size): (usize, BufferSize),
-    ) {
+    fn progress_receive(&mut self, shard: usize, index: usize, number: usize, size: BufferSize) {
         let stage = self.stage(shard, index);
         if stage == Stage::Cancelled {
             return self.end(shard, index, ECANCELED);
@@ -179,7 +175,7 @@ impl Network {
         let ends = self.faults.single_shot
             || stage == Stage::Ending
             || self.strikes(self.faults.multishot_ends, "multishots that ended with data");
-        self.post(shard, index, (bytes.len() as i32, !ends), Some((buffer, bytes)));
+        self.post(shard, index, bytes.len() as i32, !ends, Some((buffer, bytes)));
     }
 
     fn progress_send(&mut self, shard: usize, index: usize, number: usize) {

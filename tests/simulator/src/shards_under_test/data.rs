@@ -101,7 +101,8 @@ impl Data {
     pub fn restore(
         &mut self,
         shards: &mut [Shard<SimWorld>],
-        (partitions, faults): (Partitions, StorageFaults),
+        partitions: Partitions,
+        faults: StorageFaults,
     ) -> Result<(), StorageError> {
         self.open = None;
         let StorageFaults { log_bytes, disk_bytes, .. } = faults;
@@ -113,7 +114,7 @@ impl Data {
         // A time in the far future. Its lower 22 bits become the ids of groups, and must not be
         // those of the first groups.
         let now_ms = if is_backup { 1 << 44 | 1 << 21 } else { 0 };
-        let folder = Folder::open(self.path(), partitions.count(), (now_ms, [self.seed; 2]))?;
+        let folder = Folder::open(self.path(), partitions.count(), now_ms, [self.seed; 2])?;
         let sizes = FileSizes { log_bytes, checkpoint_bytes: LOGS_PER_CHECKPOINT * log_bytes };
         let (archive, progress) = (Archive::open(Arc::new(folder), sizes)?, Progress::default());
         archive.limit_bytes(disk_bytes);

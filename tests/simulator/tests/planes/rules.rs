@@ -29,7 +29,7 @@ struct Rig {
 
 impl Rig {
     fn new(faults: Faults) -> Self {
-        let network = Network::new((2, 1), faults, Chance::new(1), Trace::new(false));
+        let network = Network::new(2, 1, faults, Chance::new(1), Trace::new(false));
         let network = Rc::new(RefCell::new(network));
         let mut world = SimWorld::new(network.clone(), 0, vec![0]);
         world.accept(0, ACCEPT);

@@ -135,7 +135,8 @@ impl Reader {
         &self,
         taken: &Taken,
         first: u32,
-        (batch, bytes): (&mut Vec<Message>, &mut usize),
+        batch: &mut Vec<Message>,
+        bytes: &mut usize,
     ) -> Result<Range, Trouble> {
         let begin = batch.len();
         for message in taken.messages().skip(first as usize) {
@@ -218,7 +219,7 @@ impl bridge::Source for Source {
             if self.subscription.restored() > 0 {
                 return Err(Trouble::connect("Ringway: the connection had ended"));
             }
-            let range = self.reader.read(&taken, first, (&mut batch, &mut bytes)).await?;
+            let range = self.reader.read(&taken, first, &mut batch, &mut bytes).await?;
             let next = range.first + range.count;
             if next < taken.count() {
                 self.rest = Some((Arc::clone(&taken), next));

@@ -124,8 +124,7 @@ impl Server {
             let usual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/ringway");
             let program = std::env::var("RINGWAY").unwrap_or_else(|_| usual.to_owned());
             let data = folder.join("data").display().to_string();
-            let arguments =
-                ["serve", "--shards=1", "--data", &data, "--listen", address];
+            let arguments = ["serve", "--shards=1", "--data", &data, "--listen", address];
             let arguments = [arguments.map(str::to_owned).into(), more(&program, folder)].concat();
             (program.into(), arguments)
         })

@@ -36,7 +36,7 @@ impl Worker {
                 outside.queue_found(*index, queue.0, plan.facts());
             }
             (Asked::Group(of, nth, messages), Reply::Group { group, changed }) => {
-                self.group_found(*of, (*nth, group), changed.then_some(*messages), outside);
+                self.group_found(*of, *nth, group, changed.then_some(*messages), outside);
             }
             (Asked::Counted(name), _) => outside.network.count(name),
             (Asked::Browse(browse), Reply::Browsed(page)) => {
@@ -106,7 +106,8 @@ impl Worker {
     fn group_found(
         &mut self,
         (index, queue): (usize, u64),
-        (nth, group): (usize, GroupId),
+        nth: usize,
+        group: GroupId,
         made: Option<u64>,
         outside: &mut Outside<'_>,
     ) {

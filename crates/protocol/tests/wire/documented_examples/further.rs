@@ -293,7 +293,7 @@ fn delivery() -> Vec<u8> {
     let header = Header::reply(Kind::Take, Code::Ok, 0, 24);
     written(|out| {
         frame::write(out, header, |out| {
-            reply::delivery_prefix(out, (lease(), 60_000), (1, 7), [run].into_iter());
+            reply::delivery_prefix(out, lease(), 60_000, (1, 7), [run].into_iter());
             out.extend_from_slice(&plain(b"hello"));
         });
     })
@@ -308,7 +308,7 @@ fn groups() -> Vec<u8> {
     let figures = GROUP_COLUMNS.map(known);
     written(|out| {
         reply::groups(out, (0, 31), (1, figures.len()), |out| {
-            reply::group_entry(out, (GroupId::DEFAULT, GroupFlags::default()), "default", &figures);
+            reply::group_entry(out, GroupId::DEFAULT, GroupFlags::default(), "default", &figures);
         });
     })
 }

@@ -140,11 +140,11 @@ pub fn replies(records: Records<'_>) -> Blocks {
     let no_queue = Rejection::new(Code::NoSuchQueue, "no queue of this shard has that name or id");
     let too_large = Rejection::new(Code::FrameTooLarge, "the frame is longer than allowed");
     let delivery = framed(Kind::Take, 8, &|out| {
-        reply::delivery_prefix(out, (lease(), 30_000), (2, 0), [run].into_iter());
+        reply::delivery_prefix(out, lease(), 30_000, (2, 0), [run].into_iter());
         out.extend_from_slice(records.as_bytes());
     });
     let nothing = framed(Kind::Take, 9, &|out| {
-        reply::delivery_prefix(out, (LeaseId::NONE, 0), (0, 0), [].into_iter());
+        reply::delivery_prefix(out, LeaseId::NONE, 0, (0, 0), [].into_iter());
     });
     vec![
         ("greet-reply", framed(Kind::Greet, 0, &|out| welcome.encode(out))),

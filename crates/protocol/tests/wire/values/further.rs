@@ -247,7 +247,7 @@ pub fn listings_of_groups() -> impl Strategy<Value = (Vec<u8>, Vec<GroupStated>)
         let mut out = Vec::new();
         reply::groups(&mut out, ids, (entries.len(), columns), |out| {
             for (group, flags, name, figures) in &entries {
-                reply::group_entry(out, (*group, *flags), name, figures);
+                reply::group_entry(out, *group, *flags, name, figures);
             }
         });
         (out, entries)

@@ -91,7 +91,7 @@ impl Store {
         self.segments.slots[one.segment].for_each_traits(one, |_, traits| {
             let Some(id) = traits.id().map(|id| queue.jobs().hash(id)) else { return };
             let job = dead_job(id, PENDING | sequence, now.wall_ms);
-            queue.jobs().add_other_letter(job, (&name, Label::of(&traits)), None, changes);
+            queue.jobs().add_other_letter(job, &name, Label::of(&traits), None, changes);
         });
         self.watch_control(slot, now);
     }
@@ -134,7 +134,8 @@ impl Store {
                     let died_ms = jobs.unused_time(id, [name.as_str()].into_iter(), put_ms);
                     jobs.adopt(
                         dead_job(id, one.sequence, died_ms),
-                        (&name, Label::of(&traits)),
+                        &name,
+                        Label::of(&traits),
                         changes,
                     );
                 }

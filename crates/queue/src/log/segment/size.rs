@@ -83,7 +83,8 @@ impl Segment {
     pub fn add_rows(
         &mut self,
         share: &mut Share,
-        (is_plain, continues): (bool, bool),
+        is_plain: bool,
+        continues: bool,
         sizes: RangeInclusive<u32>,
         reader: &mut RowReader,
     ) {

@@ -128,7 +128,8 @@ impl Store {
     /// Gives a share the allowance for which it has asked, unless it has ended.
     pub fn allow(
         &mut self,
-        (queue, id): (QueueId, SubscriptionId),
+        queue: QueueId,
+        id: SubscriptionId,
         origin: Origin,
         allowance: Allowance,
         now: Now,

@@ -229,7 +229,7 @@ impl Store {
             let queue = self.catalog.at_mut(slot);
             for (group, sequence) in groups.iter().zip(first..) {
                 let letter = Letter { sequence, died_ms };
-                queue.report_death(&mut self.segments, *group, message, (reason, error), letter);
+                queue.report_death(&mut self.segments, *group, message, reason, error, letter);
             }
             for (group, sequence) in groups.iter().copied().zip(first..) {
                 self.report_letter(GroupSlot { slot, group }, message, sequence);
@@ -251,7 +251,8 @@ impl Store {
     pub(crate) fn reject_taken(
         &mut self,
         slot: u32,
-        (record, sequence): (&Record<'_>, u64),
+        record: &Record<'_>,
+        sequence: u64,
         why: Rejection,
         now: Now,
     ) -> Result<(), Rejection> {

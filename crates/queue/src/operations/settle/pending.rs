@@ -105,7 +105,7 @@ impl Store {
             let one = self.segments.split(&mut rest, next);
             let error = self.callers.told.get(&(queue.id, holder.group, one.sequence));
             let letter = Letter { sequence: PENDING | one.sequence, died_ms: now.wall_ms };
-            queue.report_death(&mut self.segments, holder.group, &one, (reason, error), letter);
+            queue.report_death(&mut self.segments, holder.group, &one, reason, error, letter);
         }
         self.on_died(holder.slot, now);
         let delayed = self.delayed_of(holder);

@@ -140,7 +140,8 @@ impl Queue {
         segments: &mut Segments,
         group: usize,
         one: &Piece,
-        (reason, error): (Reason, Option<&LastError>),
+        reason: Reason,
+        error: Option<&LastError>,
         letter: Letter,
     ) {
         if self.known_jobs().is_some() {
@@ -188,9 +189,9 @@ impl Queue {
             let error = error.map(LastError::sentence);
             let error = error.filter(|it| !it.is_empty() && changes.journal.has_room());
             if let Some(slot) = latest.or_else(|| jobs.other_letter(id, name, pending)) {
-                jobs.note_letter((slot, name), job, error, changes);
+                jobs.note_letter(slot, name, job, error, changes);
             } else if !is_oldest {
-                jobs.add_other_letter(job, (name, Label::of(&traits)), error, changes);
+                jobs.add_other_letter(job, name, Label::of(&traits), error, changes);
             }
         });
         jobs.pack(segments);

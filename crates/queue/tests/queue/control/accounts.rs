@@ -73,7 +73,7 @@ fn the_accounts_fit_the_allocator_and_the_checkpoint() {
         let rule = Rule { name, cron, payload, ..Rule::default() };
         let attributes = Attributes::default().header("trace", "t".repeat(1_000));
         let rule = FullRule { rule, attributes };
-        shop.stage.store.set_schedule(shop.queue, (&rule, None), shop.stage.now).unwrap();
+        shop.stage.store.set_schedule(shop.queue, &rule, None, shop.stage.now).unwrap();
         let written = written_bytes(&follower(&mut shop));
         shop.stage.store.check_checkpoint(written);
         // Of three messages, one waits for a retry, one stays leased, and one leaves a gap.

@@ -58,7 +58,7 @@ impl Shop {
         let (mut follower, mut state, mut sent) = (Stage::durable().store, Vec::new(), Vec::new());
         follower.apply(&self.log).unwrap();
         follower.write_state(&mut |part| std::io::Write::write_all(&mut state, part)).unwrap();
-        fill_in(&state, (&mut sent, usize::MAX), |_, _| Ok::<_, Rejection>(())).unwrap();
+        fill_in(&state, &mut sent, usize::MAX, |_, _| Ok::<_, Rejection>(())).unwrap();
         let expected = contents(&self.stage.store, self.stage.now);
         let [memory, _] = [&state, &sent].map(|changes| {
             let mut store = Stage::durable().store;
@@ -204,7 +204,7 @@ fn pending_letters_share_their_errors_within_a_limit() {
                 let finish = Finish { queue, lease, range, outcome };
                 let after = store.after_failure(&finish, &failed, *now).unwrap();
                 let settle = settle(queue, lease, &[(first, 1)], &mut frame);
-                store.fail((&finish, &settle), after, *now, &mut Vec::new()).unwrap();
+                store.fail(&finish, &settle, after, *now, &mut Vec::new()).unwrap();
                 store.expire(*now);
             }
         });

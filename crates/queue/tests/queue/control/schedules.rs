@@ -24,7 +24,7 @@ impl Shop {
     fn set_full(&mut self, rule: &FullRule) -> Result<FullSchedule, Code> {
         self.stage
             .store
-            .set_schedule(self.queue, (rule, None), self.stage.now)
+            .set_schedule(self.queue, rule, None, self.stage.now)
             .map_err(|why| why.code)
     }
 
@@ -41,11 +41,8 @@ impl Shop {
     fn schedules(&self) -> Vec<FullSchedule> {
         let (mut all, mut list) = (Vec::new(), List::default());
         loop {
-            let page = self
-                .stage
-                .store
-                .schedules((self.queue, true), &list, |_| true, |_, _| true)
-                .unwrap();
+            let page =
+                self.stage.store.schedules(self.queue, true, &list, |_| true, |_, _| true).unwrap();
             all.extend(page.schedules);
             let Some(next) = page.next else { return all };
             list.after = Some(next.after);

@@ -185,7 +185,7 @@ fn client(peer: u64) -> Origin {
 }
 
 /// Subscribes a client to a group, with one message in each delivery.
-fn subscribe(stage: &mut Stage, (queue, group): (QueueId, GroupId), peer: u64) {
+fn subscribe(stage: &mut Stage, queue: QueueId, group: GroupId, peer: u64) {
     let wanted =
         Subscribe { queue, group, messages: 65_536, bytes: 0, batch_max: 1, lease_ms: 0, rate: 0 };
     stage.store.subscribe(&wanted, client(peer), stage.now).expect("room for it");
@@ -206,7 +206,7 @@ fn push(stage: &mut Stage) -> (u32, Option<u64>) {
 fn messages_pushed_to_a_closed_connection_return_over_several_turns() {
     let mut stage = Stage::new();
     let queue = stage.declare("q", QueueOptions::default());
-    (0..5).for_each(|_| subscribe(&mut stage, (queue, GroupId::DEFAULT), 1));
+    (0..5).for_each(|_| subscribe(&mut stage, queue, GroupId::DEFAULT, 1));
     stage.put(queue, &["x"; 8_000]);
     assert_eq!(push(&mut stage), (8_000, Some(1)));
     stage.store.forget(0, 1, stage.now);
@@ -229,8 +229,8 @@ fn the_next_active_consumer_starts_after_all_pushed_messages_have_returned() {
     let start = Start::Earliest;
     let (group, _) =
         stage.store.create_group(queue, "one", start, flags, stage.now).expect("room for it");
-    subscribe(&mut stage, (queue, group), 1);
-    subscribe(&mut stage, (queue, group), 2);
+    subscribe(&mut stage, queue, group, 1);
+    subscribe(&mut stage, queue, group, 2);
     stage.put(queue, &["x"; 3_000]);
     assert_eq!(push(&mut stage), (3_000, Some(1)));
     stage.store.forget(0, 1, stage.now);

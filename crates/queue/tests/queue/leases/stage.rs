@@ -136,7 +136,9 @@ impl Stage {
     /// Acknowledges messages and puts others in one step.
     pub fn transfer(
         &mut self,
-        (queue, lease, ranges): (QueueId, LeaseId, &[(u32, u32)]),
+        queue: QueueId,
+        lease: LeaseId,
+        ranges: &[(u32, u32)],
         to: QueueId,
         payloads: &[&str],
     ) -> Result<u32, Code> {

@@ -42,7 +42,7 @@ proptest! {
         }
         let before = (stage.figures(jobs, SEEN), stage.figures(done, SEEN));
         let fits = drops || results as u64 <= room;
-        let outcome = stage.transfer((jobs, lease, &ranges), done, &vec!["result"; results]);
+        let outcome = stage.transfer(jobs, lease, &ranges, done, &vec!["result"; results]);
         let after = (stage.figures(jobs, SEEN), stage.figures(done, SEEN));
         let named: u32 = ranges.iter().map(|(_, count)| count).sum();
         match (live, fits) {
@@ -53,7 +53,7 @@ proptest! {
                 let acks = SEEN.iter().position(|column| *column == "acks").unwrap();
                 prop_assert_eq!(after.0[acks] - before.0[acks], u64::from(named));
                 prop_assert_eq!(stage.figure(done, "puts"), 3 - room + results as u64);
-                let again = stage.transfer((jobs, lease, &ranges), done, &["result"]);
+                let again = stage.transfer(jobs, lease, &ranges, done, &["result"]);
                 prop_assert_eq!(again, Err(Code::Stale), "a transfer succeeds only once");
             }
         }
@@ -70,7 +70,7 @@ fn a_full_queue_refuses_a_transfer_even_if_it_holds_other_puts() {
     stage.put(jobs, &["job"]);
     stage.put(done, &["before"]);
     let (lease, _) = stage.take(jobs, 1);
-    assert_eq!(stage.transfer((jobs, lease, &[(0, 1)]), done, &["x"]), Err(Code::QueueFull));
+    assert_eq!(stage.transfer(jobs, lease, &[(0, 1)], done, &["x"]), Err(Code::QueueFull));
     assert_eq!(stage.figures(jobs, ["leased", "acks"]), [1, 0]);
 }
 

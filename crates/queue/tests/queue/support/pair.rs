@@ -293,7 +293,7 @@ impl Pair {
             for group in groups {
                 let expired = self.real.group_figure(&name, &group, "expired");
                 let extra = self.model.notice(number, &group, expired);
-                self.compare_group(number, (&name, &group), extra);
+                self.compare_group(number, &name, &group, extra);
                 unnoticed += extra;
             }
             self.compare_figures(number, &name, unnoticed);
@@ -340,7 +340,7 @@ impl Pair {
     }
 
     /// Compares the counters of a group, and its messages by state.
-    fn compare_group(&mut self, number: usize, (name, group): (&str, &str), unnoticed: u64) {
+    fn compare_group(&mut self, number: usize, name: &str, group: &str, unnoticed: u64) {
         let can_expire = self.model.queues[&number].has_expiring_messages();
         for (column, real) in self.real.group_figures(name, group) {
             let Some(model) = self.model.group_figure(number, group, column) else { continue };

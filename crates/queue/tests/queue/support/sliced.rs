@@ -59,7 +59,7 @@ impl Sliced {
             checkpoint(config, &self.blocks, [1, 1, 3_000, 20_000][self.records.len() % 4]);
         super::standby::compare(|| Store::new(config), &self.blocks);
         let (mut store, mut filled) = (Store::new(config), Vec::new());
-        let outcome = fill_in(&self.blocks.concat(), (&mut filled, usize::MAX), |run, out| {
+        let outcome = fill_in(&self.blocks.concat(), &mut filled, usize::MAX, |run, out| {
             let sequences = (run.first..).take(run.count as usize);
             sequences.for_each(|at| out.extend_from_slice(&self.records[&(run.key, at)]));
             Ok::<(), Rejection>(())

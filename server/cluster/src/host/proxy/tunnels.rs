@@ -133,7 +133,8 @@ impl Proxy {
     pub(super) async fn open_for(
         &self,
         leader: &str,
-        (port, client): (u16, SocketAddr),
+        port: u16,
+        client: SocketAddr,
     ) -> io::Result<(Stream, Tunnelled)> {
         let is_ready = self.ailment.borrow().is_none() && !self.departure.has_begun();
         let client = SocketAddr::new(client.ip(), if is_ready { client.port() } else { 0 });

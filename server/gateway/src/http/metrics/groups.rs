@@ -14,7 +14,8 @@ pub const ROWS: &[Row] = &[
 /// Returns the names and figures of the groups of a queue, if it has several.
 pub async fn read(
     queues: &Queues,
-    (name, queue): (&str, QueueId),
+    name: &str,
+    queue: QueueId,
     figures: &Figures,
 ) -> Result<Vec<(String, Figures)>, Refused> {
     if !figures.iter().any(|&(name, count)| name == "groups" && count > 1) {

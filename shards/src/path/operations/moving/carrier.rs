@@ -228,9 +228,7 @@ impl<'a> Carrier<'a> {
             let accepts = match far(&first) {
                 None => self.put(some, to, how).await,
                 Some((blob, length))
-                    if copy(self.operation, (from, to), (blob, length), &mut id)
-                        .await
-                        .is_some() =>
+                    if copy(self.operation, from, to, blob, length, &mut id).await.is_some() =>
                 {
                     let kept = first
                         .record
@@ -332,8 +330,10 @@ pub(super) async fn open(operation: &Operation, name: &str) -> Option<QueueId> {
 /// Copies a blob chunk by chunk. Sets `copy` as soon as the new blob has an id.
 async fn copy(
     operation: &Operation,
-    (from, to): (QueueId, QueueId),
-    (blob, total): (BlobId, u64),
+    from: QueueId,
+    to: QueueId,
+    blob: BlobId,
+    total: u64,
     copy: &mut BlobId,
 ) -> Option<()> {
     for offset in (0..total.max(1)).step_by(CHUNK_BYTES_MAX) {
@@ -358,7 +358,7 @@ async fn ask<T>(
     request: Request<'_>,
     read: impl Fn(Reply<'_>) -> Option<T>,
 ) -> Option<T> {
-    operation.with(|runner| runner.ask_request((runner.shard_of(queue), 0), &request));
+    operation.with(|runner| runner.ask_request(runner.shard_of(queue), 0, &request));
     let mut value = None;
     operation.replies(|_, reply| value = Reply::decode(reply.frame).ok().and_then(&read)).await;
     value

@@ -46,7 +46,7 @@ pub(super) struct Grant {
 }
 
 impl Division {
-    pub fn new(parts: usize, (messages, bytes): (u32, u32)) -> Self {
+    pub fn new(parts: usize, messages: u32, bytes: u32) -> Self {
         let parts = vec![Part::default(); parts];
         let mut division = Self { messages, bytes, parts, deliveries: 0, hungry: Vec::new() };
         division.balance();

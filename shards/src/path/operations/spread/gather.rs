@@ -32,7 +32,8 @@ impl Runner<'_> {
         &mut self,
         origin: Origin,
         queue: QueueId,
-        (request, frame): (Request<'_>, Frame<'_>),
+        request: Request<'_>,
+        frame: Frame<'_>,
     ) -> Result<Begun, Rejection> {
         let kind = request.kind();
         if self.shard_of(queue) != self.here() {
@@ -66,7 +67,7 @@ impl Runner<'_> {
             requests.push((self.shard_of(*part), body));
         }
         Ok(self.spawn((origin, kind), Some(Held::Everything), |operation| {
-            gather(operation, (kind, queue), requests, named)
+            gather(operation, kind, queue, requests, named)
         }))
     }
 }
@@ -91,7 +92,8 @@ fn wants_single_active(request: &Request<'_>) -> bool {
 /// a removal names.
 async fn gather(
     operation: Operation,
-    (kind, queue): (Kind, QueueId),
+    kind: Kind,
+    queue: QueueId,
     requests: Vec<(usize, Vec<u8>)>,
     named: u32,
 ) {
@@ -177,7 +179,7 @@ impl Sums {
                 let counts = (self.groups.len(), GROUP_COLUMNS.len());
                 reply::groups(out, ids, counts, |out| {
                     for (group, Group { flags, name, row }) in &self.groups {
-                        reply::group_entry(out, (GroupId(*group), *flags), name, row);
+                        reply::group_entry(out, GroupId(*group), *flags, name, row);
                     }
                 });
             }
@@ -230,7 +232,7 @@ impl Runner<'_> {
         Ok(self.spawn((origin, Kind::Browse), None, move |operation| async move {
             operation.with(|runner| {
                 let mine = Request::Browse(Browse { queue, cursor, ..browse });
-                runner.ask_request((runner.shard_of(queue), 0), &mine);
+                runner.ask_request(runner.shard_of(queue), 0, &mine);
             });
             let page = operation.hear(|runner, reply| {
                 let mut body = reply.frame.body.to_vec();

@@ -117,7 +117,7 @@ impl Runner<'_> {
         self.performer.may_make(name.as_str())?;
         match self.performer.declare_part(partition, name.as_str(), Some(options), 0) {
             Ok(home) => {
-                let make = Make::new(self, (name, options), home);
+                let make = Make::new(self, name, options, home);
                 Ok(self.make(asked, None, make))
             }
             Err(conflict) => {
@@ -136,7 +136,7 @@ impl Runner<'_> {
         name: &str,
         (home, options): (QueueId, QueueOptions),
     ) -> Result<Begun, Rejection> {
-        let make = Make::new(self, (QueueName::new(name)?, options), (home, false));
+        let make = Make::new(self, QueueName::new(name)?, options, (home, false));
         Ok(self.make(asked, None, make))
     }
 
@@ -153,7 +153,7 @@ impl Runner<'_> {
         self.performer.spreads.check_served(queue)?;
         let make = Make {
             alters: Some(new.features.clone()),
-            ..Make::new(self, (name, options), (queue, false))
+            ..Make::new(self, name, options, (queue, false))
         };
         if usize::from(options.spread).max(1) < make.known {
             let sentence = "a queue is not spread over fewer shards than it is";
@@ -246,7 +246,8 @@ struct Make {
 impl Make {
     fn new(
         runner: &Runner<'_>,
-        (name, options): (QueueName, QueueOptions),
+        name: QueueName,
+        options: QueueOptions,
         home: (QueueId, bool),
     ) -> Self {
         let mut parts = runner.performer.spreads.parts(home.0);
@@ -270,7 +271,7 @@ impl Make {
         let home = runner.performer.declare_part(queue.partition(), name.as_str(), known, 0)?;
         let options = *runner.performer.stores.get(home.0).options(home.0)?;
         let count = runner.performer.spreads.parts(queue).len();
-        let mut make = Self::new(runner, (name, options), home);
+        let mut make = Self::new(runner, name, options, home);
         make.parts.resize(count.max(make.known), QueueId(0));
         (make.is_dead_letters, make.catches_up) = (true, false);
         Ok(Some(make))

@@ -188,12 +188,7 @@ impl Spreads {
 
     /// Counts a take on the shard of the part with the index `own`, of so many parts. Returns true
     /// if it visits another part first.
-    pub fn begins_visit(
-        &mut self,
-        queue: QueueId,
-        (own, parts): (usize, usize),
-        now_ns: u64,
-    ) -> bool {
+    pub fn begins_visit(&mut self, queue: QueueId, own: usize, parts: usize, now_ns: u64) -> bool {
         let visit = self.visits.entry(queue).or_default();
         visit.takes_since += 1;
         self.visited =

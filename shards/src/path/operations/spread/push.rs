@@ -72,7 +72,7 @@ impl Shares {
         {
             let (queue, subscription) = self.parts[part];
             let credit = Request::Credit(Credit { queue, subscription, messages, bytes });
-            runner.ask_request((runner.shard_of(queue), number), &credit);
+            runner.ask_request(runner.shard_of(queue), number, &credit);
         }
     }
 }
@@ -124,11 +124,11 @@ async fn push(operation: Operation, subscribe: Subscribe, spread: Rc<Spread>) {
         call.waits_at = Some(spread.clone());
         for (number, part) in spread.parts.iter().enumerate() {
             let mine = Request::Subscribe(Subscribe { queue: *part, ..subscribe });
-            runner.ask_request((runner.shard_of(*part), number as u32), &mine);
+            runner.ask_request(runner.shard_of(*part), number as u32, &mine);
         }
     });
     let mut subscriptions = vec![SubscriptionId::NONE; count];
-    let mut division = Division::new(count, (subscribe.messages, subscribe.credit_bytes()));
+    let mut division = Division::new(count, subscribe.messages, subscribe.credit_bytes());
     let is_open = operation.hear(|runner, reply| {
         match Reply::decode(reply.frame) {
             Ok(Reply::Subscribed { subscription }) => {
@@ -185,7 +185,7 @@ async fn serve(operation: &Operation, shares: &mut Shares) -> bool {
                 shares.division = None;
                 for (queue, subscription) in shares.parts.iter().copied() {
                     let request = Request::Unsubscribe { queue, subscription };
-                    runner.ask_request((runner.shard_of(queue), CHANGE), &request);
+                    runner.ask_request(runner.shard_of(queue), CHANGE, &request);
                 }
             }
         }

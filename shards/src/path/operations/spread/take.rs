@@ -70,7 +70,7 @@ impl Runner<'_> {
     }
 
     fn ask_to_take(&mut self, queue: QueueId, take: Take) {
-        self.ask_request((self.shard_of(queue), TAKE), &Request::Take(Take { queue, ..take }));
+        self.ask_request(self.shard_of(queue), TAKE, &Request::Take(Take { queue, ..take }));
     }
 }
 
@@ -152,7 +152,7 @@ pub(crate) async fn take(
                 true => out.extend_from_slice(delivery),
                 // The lease ended before the acknowledgement, so the messages will be delivered
                 // again. This take has found none.
-                false => delivery_prefix(out, (LeaseId::NONE, 0), (0, 0), std::iter::empty()),
+                false => delivery_prefix(out, LeaseId::NONE, 0, (0, 0), std::iter::empty()),
             });
         });
     });

@@ -36,7 +36,7 @@ impl Plane {
 
     /// A plane in such a world.
     pub fn of(faults: Faults) -> Self {
-        let network = Network::new((2, 3), faults, Chance::new(1), Trace::new(false));
+        let network = Network::new(2, 3, faults, Chance::new(1), Trace::new(false));
         let network = Rc::new(RefCell::new(network));
         let shards = ShardsUnderTest::new(&network, Partitions::one_per_shard(2), Storage::Memory);
         let (checker, chance) = (Checker::new(), Chance::new(2));

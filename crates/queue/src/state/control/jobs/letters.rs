@@ -110,9 +110,9 @@ impl Jobs {
     }
 
     /// Adds a letter that the queue did not know, as the latest job of its id if there is none.
-    pub fn adopt(&mut self, job: Job, (group, label): (&str, Label<'_>), changes: &mut Changes) {
+    pub fn adopt(&mut self, job: Job, group: &str, label: Label<'_>, changes: &mut Changes) {
         if self.find(job.id).is_some() {
-            return self.add_other_letter(job, (group, label), None, changes);
+            return self.add_other_letter(job, group, label, None, changes);
         }
         let mut labels = Vec::new();
         label.write(&mut labels);
@@ -123,7 +123,8 @@ impl Jobs {
     pub fn add_other_letter(
         &mut self,
         job: Job,
-        (group, label): (&str, Label<'_>),
+        group: &str,
+        label: Label<'_>,
         error: Option<&str>,
         changes: &mut Changes,
     ) {
@@ -154,7 +155,8 @@ impl Jobs {
     /// `death` has its sequence, time and attempts.
     pub fn note_letter(
         &mut self,
-        (slot, group): (u32, &str),
+        slot: u32,
+        group: &str,
         death: Job,
         error: Option<&str>,
         changes: &mut Changes,

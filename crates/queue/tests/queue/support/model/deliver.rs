@@ -82,7 +82,7 @@ impl Model {
         if may
             && !excluded
             && !self.has_passed_suspects(number, &group, real)
-            && let Some(outcome) = self.take_suspect((number, &group), &kind, client)?
+            && let Some(outcome) = self.take_suspect(number, &group, &kind, client)?
         {
             return Ok(outcome);
         }
@@ -121,7 +121,7 @@ impl Model {
         if waits.count() >= self.limits.waits_max {
             return Err("ResourceExhausted");
         }
-        self.requests.push(WaitingRequest::new(client, (number, group.clone()), kind));
+        self.requests.push(WaitingRequest::new(client, number, group.clone(), kind));
         let request = self.requests.len() - 1;
         self.queue_mut(number).group_mut(&group).turn.push_back(request);
         Ok(Outcome::text("waits"))
@@ -158,7 +158,7 @@ impl Model {
         let limits = (terms.messages_max, terms.bytes_max);
         let queue = self.queue(number);
         let left = queue.reserved_messages(group, terms.reserved, follow.as_deref());
-        let mut chosen = queue.choose_with((false, &left), group, limits, follow.as_deref());
+        let mut chosen = queue.choose_with(false, &left, group, limits, follow.as_deref());
         if terms.messages_max > 0 {
             let pending = &mut self.queue_mut(number).group_mut(group).pending;
             left.iter().for_each(|at| pending.get_mut(at).expect("it is there").was_reached = true);
@@ -259,7 +259,7 @@ impl Queue {
         bytes_max: u64,
         follow: Option<&[u64]>,
     ) -> Vec<u64> {
-        self.choose_with((false, &[]), group, (messages_max, bytes_max), follow)
+        self.choose_with(false, &[], group, (messages_max, bytes_max), follow)
     }
 
     /// The first messages of a group, which are reserved for waiting requests. If their order
@@ -290,7 +290,8 @@ impl Queue {
     /// is set.
     pub fn choose_with(
         &self,
-        (suspects, left): (bool, &[u64]),
+        suspects: bool,
+        left: &[u64],
         group: &str,
         (messages_max, bytes_max): (u64, u64),
         follow: Option<&[u64]>,
@@ -331,7 +332,7 @@ impl Queue {
                 skipped.push(next);
                 continue;
             }
-            if full || passed && self.could_stop((group, group_state), next, &picked, left) {
+            if full || passed && self.could_stop(group, group_state, next, &picked, left) {
                 closed[priority_of(next)] = true;
                 continue;
             }
@@ -370,7 +371,8 @@ impl Queue {
     /// blocked by its key or expired, did not fit.
     fn could_stop(
         &self,
-        (name, group_state): (&str, &Group),
+        name: &str,
+        group_state: &Group,
         next: u64,
         picked: &[u64],
         left: u64,

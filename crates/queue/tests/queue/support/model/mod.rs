@@ -77,7 +77,7 @@ pub struct WaitingRequest {
 }
 
 impl WaitingRequest {
-    fn new(client: char, (queue, group): (usize, String), kind: Kind) -> Self {
+    fn new(client: char, queue: usize, group: String, kind: Kind) -> Self {
         Self { client, queue, group, kind, in_turn: false, excluded: false, ended: false }
     }
 }

@@ -327,7 +327,7 @@ impl Model {
         }
         let kind = Kind::Put { specs, producer, ends_ns: self.clock.in_ms(wait_ms) };
         let group = String::new();
-        self.requests.push(WaitingRequest::new(client, (number, group), kind));
+        self.requests.push(WaitingRequest::new(client, number, group, kind));
         let request = self.requests.len() - 1;
         self.queue_mut(number).held.push_back(request);
         Ok(Outcome::Held)

@@ -54,13 +54,15 @@ impl Verdicts {
     /// The result in the format of the cases.
     pub fn text(&self) -> String {
         let ranges = self.ranges.iter().copied();
-        text((self.settled, self.stale, self.unknown), ranges)
+        text(self.settled, self.stale, self.unknown, ranges)
     }
 }
 
 /// `1 settled, 1 stale: 0+1 settled, 1+1 stale`. There are no ranges if all messages were settled.
 pub fn text(
-    (settled, stale, unknown): (u32, u32, u32),
+    settled: u32,
+    stale: u32,
+    unknown: u32,
     ranges: impl Iterator<Item = (u32, u32, &'static str)>,
 ) -> String {
     let counts = [(settled, "settled"), (stale, "stale"), (unknown, "unknown")];

@@ -154,7 +154,8 @@ impl Model {
     /// Delivers a suspect to a new take, unless a waiting request gets it.
     pub(super) fn take_suspect(
         &mut self,
-        (number, group): (usize, &str),
+        number: usize,
+        group: &str,
         kind: &Kind,
         client: char,
     ) -> Result<Option<Outcome>> {

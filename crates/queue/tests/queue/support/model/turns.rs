@@ -74,7 +74,7 @@ impl Model {
             settled: Vec::new(),
         };
         let kind = Kind::Subscription(subscription);
-        self.requests.push(WaitingRequest::new(client, (number, group.clone()), kind));
+        self.requests.push(WaitingRequest::new(client, number, group.clone(), kind));
         let request = self.requests.len() - 1;
         self.queue_mut(number).group_mut(&group).turn.push_back(request);
         self.may_take(number, &group, client);

@@ -357,7 +357,7 @@ impl Real {
             };
             (range.first, range.count, verdict)
         });
-        Ok(Outcome::text(super::model::settlement_text((settled, stale, unknown), ranges)))
+        Ok(Outcome::text(super::model::settlement_text(settled, stale, unknown, ranges)))
     }
 
     fn release(&mut self, words: &Words<'_>) -> Outcome {
