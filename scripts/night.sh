@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Repeats the tests with faults under further seeds; see "A night of tests" in CONTRIBUTING.md.
+# Repeats the tests with faults under further seeds; see docs/internals/testing.md.
 # The arguments choose rows. A row fails if it takes 30 minutes.
 set -euo pipefail
 cd "$(dirname "$0")/.."

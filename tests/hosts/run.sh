@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tries the program on other kernels and processors in QEMU; see "Other hosts" in CONTRIBUTING.md.
+# Tries the program on other kernels and processors in QEMU; see docs/internals/testing.md.
 # The arguments choose guests. PROGRAM_X86_64 and PROGRAM_AARCH64 are used in place of new builds.
 set -euo pipefail
 cd "$(dirname "$0")/../.."

@@ -1,9 +1,12 @@
-//! The layers of shards, queues and clusters: a module imports only from those below its own.
+//! The layers of folders, shards, queues and clusters: code imports only from the layers below.
 
 use std::collections::BTreeMap;
 
 use super::source::{File, repository};
 use super::{complain, shows, words};
+
+/// The folders with crates, from the top layer down. Tests may depend on all of them.
+const FOLDERS: [&str; 7] = ["bench", "server", "tools", "shards", "clients", "crates", "proto"];
 
 /// The top-level modules, from the top layer down. Modules of one layer do not import each other.
 const LAYERS: &[&[&str]] = &[
@@ -222,6 +225,31 @@ fn tokens(code: &str) -> Vec<(usize, &str)> {
         }
     }
     tokens
+}
+
+/// Finds the dependencies of crates on a higher folder. `workspace` is the top `Cargo.toml`.
+fn upward_dependencies(workspace: &toml::Table, path: &str, manifest: &toml::Table) -> Vec<String> {
+    let layer = |path: &str| FOLDERS.iter().position(|it| path.split('/').next() == Some(it));
+    let names = manifest.get("dependencies").and_then(toml::Value::as_table).into_iter().flatten();
+    let shared = &workspace["workspace"]["dependencies"];
+    let paths = names.filter_map(|(name, _)| shared.get(name)?.get("path")?.as_str());
+    // The program and the tests are above all layers, and `None` is less than each layer.
+    let upward = paths.filter(|other| layer(other) < layer(path));
+    upward.map(|other| format!("{path} depends on {other}")).collect()
+}
+
+#[test]
+fn no_crate_depends_on_a_higher_folder() {
+    let read = |folder: &str| {
+        let path = format!("{}/{folder}/Cargo.toml", env!("CARGO_MANIFEST_DIR"));
+        std::fs::read_to_string(path).expect("a manifest").parse::<toml::Table>().expect("TOML")
+    };
+    let workspace = read(".");
+    let shared = workspace["workspace"]["dependencies"].as_table().expect("a table").values();
+    for path in shared.filter_map(|it| it.get("path")?.as_str()).chain(["bench", "tools/bridge"]) {
+        assert_eq!(upward_dependencies(&workspace, path, &read(path)), [""; 0]);
+    }
+    assert!(!upward_dependencies(&workspace, "crates/gateway", &read("server/gateway")).is_empty());
 }
 
 #[test]

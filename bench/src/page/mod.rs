@@ -62,7 +62,7 @@ impl Setup {
     /// When one of them is not installed, or a marker is missing: a run would be in vain.
     pub fn read(bench: &Bench, rounds: u32) -> Result<Self, String> {
         Run::default().files(read)?;
-        let missing = |why: &str| format!("{why} CONTRIBUTING.md says how to install all systems");
+        let missing = |why: &str| format!("{why} See docs/internals/measuring.md for all systems");
         let servers = peers::versions().map_err(|why| missing(&why.to_string()))?;
         let celery = output(CELERY).ok_or_else(|| missing("Celery is not installed."))?;
         let versions = format!("{servers}, Celery {celery}");

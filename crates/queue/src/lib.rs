@@ -10,7 +10,7 @@
 //! not grow with the number of queues, leases or waiting takes. Purged messages and deleted queues
 //! disappear for clients at once. Their memory is freed over many calls.
 //!
-//! The modules form layers, which `ARCHITECTURE.md` in the repository shows.
+//! The modules form layers, which `docs/internals/queues.md` in the repository shows.
 #![forbid(unsafe_code)]
 
 mod accounts;
