@@ -151,7 +151,7 @@ sim: ## whole servers under a seed: make sim SEED=7, or SEEDS=1000
 
 chaos: ## real processes under faults, judged: make chaos DURATION=1h ARGS=--application
 	cargo build --release --quiet --package ringway --package ringway-chaos
-	@$(if $(filter --application,$(ARGS)),$(if $(filter --without-go,$(ARGS)),,$(MAKE) go-build))
+	@$(if $(filter --application,$(ARGS)),$(MAKE) go-build)
 	@$(if $(filter --restarts%,$(ARGS)),scripts/contract.sh,\
 	  $${CARGO_TARGET_DIR:-target}/release/ringway-chaos --duration $(DURATION)) \
 	  $(if $(SEED),--seed $(SEED)) $(ARGS)

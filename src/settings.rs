@@ -308,10 +308,11 @@ mod tests {
             assert_eq!(variable, Some(format!("RINGWAY_{}", name.to_uppercase()).as_str()));
             names.push(name);
         }
-        // The path of the file and the token have no place in what is printed.
-        for name in names.iter().filter(|name| !["config", "token"].contains(name)) {
+        // These have no place in what is printed.
+        let unprinted = ["config", "token", "shard_ports"];
+        for name in names.iter().filter(|name| !unprinted.contains(name)) {
             assert!(known.contains_key(*name), "{name} is a flag but no setting");
         }
-        assert_eq!(known.len() + 2, names.len(), "a setting has no flag");
+        assert_eq!(known.len() + unprinted.len(), names.len(), "a setting has no flag");
     }
 }

@@ -35,19 +35,16 @@ func recordedFrames(t testing.TB) map[string][]byte {
 
 // seeds returns valid replies, also of the kinds that the pages do not show.
 func seeds(t testing.TB) [][]byte {
-	greeting := wire.Body{}.U16(5).U16(0).U32(1 << 20).U32(1 << 16).U32(4096).U32(1024).
+	greeting := wire.Body{}.U16(6).U16(0).U32(1 << 20).U32(1 << 16).U32(4096).U32(1024).
 		U32(8 << 20).U32(15_000).U32(1).U8(1).Text("a").U32(2).U16(0).
-		U64(7).U64(8).U8(1).U8(1).Text("b")
-	identified := append(wire.Body{}.U16(6), greeting[2:]...).
+		U64(7).U64(8).U8(1).U8(1).Text("b").
 		U64(9).U64(1).U64(2).U64(3).U8(1).Text("0").U8(1).Text("c")
-	for _, body := range [][]byte{greeting, identified} {
-		if _, err := wire.ParseGreeting(body); err != nil {
-			t.Fatal(err)
-		}
+	if _, err := wire.ParseGreeting(greeting); err != nil {
+		t.Fatal(err)
 	}
 	trailer := "\x00\x00\x00\x01n\x00\x00\x00\x06String\x01\x00\x00\x00\x01v"
 	m := NewMessage([]byte("body"+trailer), Header(headerTrailer, "21"), Key("k"), Priority(1))
-	bodies := [][]byte{greeting, identified, takeReply([]Message{m})}
+	bodies := [][]byte{greeting, takeReply([]Message{m})}
 	frames := recordedFrames(t)
 	for _, name := range slices.Sorted(maps.Keys(frames)) {
 		if strings.HasSuffix(name, "-reply") {

@@ -41,7 +41,9 @@ func (c *Client) watch() {
 		case <-c.ctx.Done():
 			return
 		}
-		maps.DeleteFunc(probing, func(_ wire.Server, done chan struct{}) bool { return isClosed(done) })
+		maps.DeleteFunc(probing, func(_ wire.Server, done chan struct{}) bool {
+			return isClosed(done)
+		})
 		for conn, state := range c.connections() {
 			if state.idleTicks++; conn.received.Load() != state.received {
 				state.idleTicks = 0

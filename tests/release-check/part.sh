@@ -7,8 +7,8 @@ work=$target/release-check
 export OLD=$work/$released BUILT_DIST=$work/dist RINGWAY=$work/new/ringway FIRST_PORT=18250
 
 built() { [[ -x $2 ]] || { echo "release-check: run the part $1 first" >&2; exit 1; }; }
-[[ $1 != @(clients|data|upgrades) ]] || built old "$OLD/bin/ringway"
-[[ $1 == @(old|dist|git|night) ]] || built dist "$RINGWAY"
+[[ $1 != @(manual|clients|data|upgrades) ]] || built old "$OLD/bin/ringway"
+[[ $1 == @(old|dist|manual|git|night) ]] || built dist "$RINGWAY"
 
 tests() {
   scripts/setup.sh dist
@@ -24,11 +24,13 @@ upgrade() {
 
 case $1 in
 old) scripts/setup.sh build; mkdir -p "$OLD"; git archive $released | tar -x -C "$OLD"
+  patch --quiet --directory "$OLD" --strip 1 <$here/steps.patch
   SOURCE_COMMIT=$released cargo install --locked --force --debug --path "$OLD" --root "$OLD" \
     --target-dir "$OLD/target" ;;
 dist) rm -rf "$BUILT_DIST" "$work/new" && mkdir -p "$work/new"
   DIST=$BUILT_DIST scripts/dist.sh
   tar -xf "$BUILT_DIST"/*.tar.gz --strip-components=1 -C "$work/new" ;;
+manual) unset RINGWAY BUILT_DIST; MANUAL=$OLD $here/manual.sh ;;
 clients | data | git) tests "$here/test_$1.py" ;;
 upgrades) upgrade; upgrade --groups 6 ;;
 packages) tests clients/python/tests/test_dist.py ;;

@@ -2,7 +2,7 @@
 # Checks a release; see "A release" in CONTRIBUTING.md. The arguments choose parts.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-all=(old dist clients data upgrades packages git compose night hosts) failed=
+all=(old dist manual clients data upgrades packages git compose night hosts) failed=
 
 for name in "$@"; do
   [[ " ${all[*]} " == *" $name "* ]] && continue

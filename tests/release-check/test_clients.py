@@ -1,4 +1,4 @@
-"""Runs the programs of tests/released with the clients of the last release and the new server.
+"""Runs the programs in the last release's tests/released with its clients and the new server.
 
 The commands of ``ringway``, such as ``queue``, ``work`` and ``load``, stand for the Rust client.
 """
@@ -13,7 +13,7 @@ import pytest
 from releases import NEW, OLD
 from server import ROOT, Server
 
-PROGRAMS = ROOT / "tests/released"
+PROGRAMS = OLD.sources / "tests/released"
 WITH_OWN_SERVERS = [
     *(f"7930bb43/{name}.py" for name in ("calls", "cluster", "pools", "users", "workflows")),
     *(f"b103ce0b/{name}.py" for name in ("jobs", "schedules", "shop")),

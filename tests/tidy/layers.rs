@@ -326,9 +326,10 @@ fn a_node_does_not_know_the_coordinator() {
 #[test]
 fn the_code_map_shows_the_same_layers() {
     let files = repository();
-    let map = files.iter().find(|file| file.path == "ARCHITECTURE.md").expect("the code map");
-    let rows: Vec<Vec<&str>> =
-        map.text.lines().map(|row| row.split_whitespace().collect()).collect();
+    let is_map =
+        |it: &&File| it.path == "ARCHITECTURE.md" || it.path.starts_with("docs/internals/");
+    let rows = files.iter().filter(is_map).flat_map(|map| map.text.lines());
+    let rows: Vec<Vec<&str>> = rows.map(|row| row.split_whitespace().collect()).collect();
     for (root, layers) in CRATES {
         let is_diagram = |rows: &[Vec<&str>]| {
             let names =

@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hasher};
 use std::hint::black_box;
 
+use ringway_protocol::Tag;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::request::{Put, Range, Ranges, Take, encode_settle};
 use ringway_protocol::{
@@ -49,7 +50,7 @@ pub fn take(queue: QueueId, messages_max: u32) -> Take {
 pub fn ack(count: u32) -> Vec<u8> {
     let mut bytes = Vec::new();
     let lease = (QueueId::new(1, 0, 0), LeaseId::new(1, 0, 0));
-    encode_settle(Kind::Ack, lease, &[Range { first: 0, count }], (0, 0), &mut bytes);
+    encode_settle(Kind::Ack, lease, &[Range { first: 0, count }], Tag::new(0, 0), &mut bytes);
     bytes
 }
 
@@ -205,7 +206,7 @@ impl Requests {
             |step: u32| Range { first: (20 * step + random(step, 16)).min(count - 1), count: 1 };
         let (ranges, mut failing) = (Vec::from_iter((0..count.div_ceil(20)).map(one)), Vec::new());
         let lease = (QueueId::new(1, 0, 0), LeaseId::new(1, 0, 0));
-        encode_settle(Kind::Ack, lease, &ranges, (0, 0), &mut failing);
+        encode_settle(Kind::Ack, lease, &ranges, Tag::new(0, 0), &mut failing);
         Self { work, count, batches, settle: ack(count), failing }
     }
 

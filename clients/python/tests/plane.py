@@ -28,10 +28,8 @@ class Plane:
         self.shards = shards
         self.partitions = partitions
         self.first = 0
-        self.connections = 0
-        """The number of connections since the last restart."""
         self._starts = 1
-        self._open: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
+        self.open: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
 
     async def __aenter__(self) -> Plane:
         self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
@@ -45,20 +43,19 @@ class Plane:
     async def restart(self, shards: int, partitions: bytes, first: int) -> None:
         """Ends all connections, and greets new ones with these shards and partitions."""
         self.shards, self.partitions, self.first = shards, partitions, first
-        self.connections, self._starts = 0, self._starts + 1
+        self._starts += 1
         await self._disconnect()
 
     async def _disconnect(self) -> None:
-        for writer in self._open.values():
+        for writer in self.open.values():
             writer.close()
-        await asyncio.gather(*self._open)
+        await asyncio.gather(*self.open)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         shard = self.first
-        self.connections += 1
         task = asyncio.current_task()
         assert task, "a server runs this in a task"
-        self._open[task] = writer
+        self.open[task] = writer
         frames, is_subscribed = FrameReader(), False
         with suppress(ConnectionError):
             while data := await reader.read(65_536):
@@ -72,7 +69,7 @@ class Plane:
                     else:
                         body = self._answer(one.kind, shard)
                         writer.write(frame(one.kind | REPLY, one.request, body))
-        del self._open[task]
+        del self.open[task]
         writer.close()
 
     def _answer(self, kind: int, shard: int) -> bytes:

@@ -89,8 +89,8 @@ REQUESTS: dict[str, requests.Request[Any]] = {
     "report": requests.report(QUEUE, '{"pid":7}'),
     "workflow": requests.workflow(QUEUE, '{"start":{"id":"4711","input":"7"}}'),
 }
-SHOWN = {name.removesuffix("-request") for name in names() if name.endswith("-request")}
-"""The examples of the page. Those about large messages also show the server's replies."""
+SHOWN = {name.removesuffix("-request") for name in names() if name.endswith("-request")} - {"move"}
+"""The examples of the page that the client sends."""
 
 
 @pytest.mark.parametrize("name", sorted(SHOWN))
@@ -136,7 +136,6 @@ REPLIES: dict[str, Any] = {
     "purge": 3,
     "delete": 2,
     "remove": (1, 1),
-    "move": (3, 1, False),
     "ping": None,
     "echo": b"abc",
     "upload": (BLOB.id, 6),

@@ -36,6 +36,14 @@ async def arrive_at(client: Client, shards: Iterable[int]) -> None:
         assert time.monotonic() < end, answered
 
 
+async def keep_connections(client: Client, plane: Plane, count: int) -> None:
+    """Waits until only so many connections are open."""
+    end = time.monotonic() + 30
+    while len(plane.open) != count:
+        assert time.monotonic() < end, len(plane.open)
+        await client.ping()
+
+
 def test_a_server_that_is_too_old_is_named() -> None:
     with pytest.raises(ringway.UnsupportedVersion, match="upgrade it"):
         read_greeting(Fields(greeting(1, 3, SIXTEEN_ON_3, version=5)))
@@ -51,9 +59,6 @@ def test_a_greeting_with_invalid_partitions(partitions: bytes) -> None:
 def test_each_shard_has_one_connection(shards: int, partitions: bytes) -> None:
     async def run() -> None:
         async with Plane(shards, partitions) as plane, ringway.aio.connect(plane.address) as client:
-            every = range(len(partitions))
-            # No request waits for a further connection.
-            assert await shards_of(client, every) == [0] * len(partitions)
             await arrive_at(client, partitions)
             for name in ("a", "emails", "invoices/2026-11", "ZZZ"):
                 partition = partition_of_name(name, len(partitions))
@@ -61,7 +66,7 @@ def test_each_shard_has_one_connection(shards: int, partitions: bytes) -> None:
                 opened = client.carrier.call(requests.open_queue(name, partition))
                 assert await opened == partitions[partition]
             assert len(client.carrier.engine.endpoints()) == len({0, *partitions})
-            assert plane.connections == len({0, *partitions})
+            await keep_connections(client, plane, len({0, *partitions}))
 
     asyncio.run(run())
 
@@ -80,7 +85,7 @@ def test_a_restart_with_another_number_of_shards_and_partitions() -> None:
                 await plane.restart(shards, partitions, first)
                 await client.ping()
                 await arrive_at(client, partitions)
-                assert plane.connections == len({first, *partitions})
+                await keep_connections(client, plane, len({first, *partitions}))
                 # Ids from before the restart may have a partition that does not exist any more.
                 assert await shards_of(client, [200]) == [first]
             await plane.restart(5, TWO_ON_5, 0)

@@ -145,5 +145,5 @@ pub use workflow::{StartOptions as WorkflowStart, Workflow};
 
 /// Compiles the examples of `docs/client.md`.
 #[cfg(all(doctest, feature = "tokio"))]
-#[doc = include_str!("../../../docs/client.md")]
+#[doc = include_str!(concat!(env!("MANUAL"), "/docs/client.md"))]
 struct Page;

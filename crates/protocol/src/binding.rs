@@ -7,6 +7,7 @@
 
 use crate::bytes::{Append, Reader};
 use crate::code::{Code, Level, Rejection};
+use crate::frame::Tag;
 use crate::frame::{self, Header, Kind};
 use crate::id::QueueId;
 use crate::limits::LIST_ENTRIES_MAX;
@@ -86,7 +87,7 @@ impl<'a> BindingsPage<'a> {
 /// Appends the reply to bindings: where the next page starts (0 after the last), then the entries.
 pub fn bindings<'a>(
     out: &mut Vec<u8>,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     next_cursor: u64,
     entries: impl ExactSizeIterator<Item = Binding<'a>>,
 ) {
@@ -163,7 +164,7 @@ impl Published {
 }
 
 /// Appends the reply to a publish.
-pub fn published(out: &mut Vec<u8>, (stream, request): (u32, u32), published: Published) {
+pub fn published(out: &mut Vec<u8>, Tag { stream, request }: Tag, published: Published) {
     let Published { matched, stored, refused, level } = published;
     frame::write(out, Header::reply(Kind::Publish, Code::Ok, stream, request), |out| {
         out.u32s([matched, stored, refused, level as u32]);

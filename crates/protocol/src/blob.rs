@@ -10,6 +10,7 @@
 use crate::bytes::{Append, Reader};
 use crate::code::{Code, Rejection};
 use crate::copy;
+use crate::frame::Tag;
 use crate::frame::{self, Header, Kind};
 use crate::id::{BlobId, QueueId};
 use crate::limits::{CHUNK_BYTES_MAX, DOWNLOAD_BYTES_MAX};
@@ -49,7 +50,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Appends the beginning of its frame, for a chunk of so many bytes that must follow.
-    pub fn begin(&self, bytes: usize, (stream, request): (u32, u32), out: &mut Vec<u8>) {
+    pub fn begin(&self, bytes: usize, Tag { stream, request }: Tag, out: &mut Vec<u8>) {
         let mut header = Header::request(Kind::Upload, stream, request);
         header.length = (FIELDS_BYTES + bytes) as u32;
         out.extend_from_slice(&header.encode());
@@ -100,7 +101,7 @@ pub(crate) fn blob_id(reader: &mut Reader<'_>) -> Result<BlobId, Rejection> {
 }
 
 /// Appends the reply to an upload: the blob, and how many bytes of it are held now.
-pub fn uploaded(out: &mut Vec<u8>, (stream, request): (u32, u32), blob: BlobId, length: u64) {
+pub fn uploaded(out: &mut Vec<u8>, Tag { stream, request }: Tag, blob: BlobId, length: u64) {
     frame::write(out, Header::reply(Kind::Upload, Code::Ok, stream, request), |out| {
         out.u64s([blob.0, length]);
     });
@@ -109,7 +110,7 @@ pub fn uploaded(out: &mut Vec<u8>, (stream, request): (u32, u32), blob: BlobId, 
 /// Appends the reply to a download up to its bytes, of which as many must follow as are announced.
 pub fn downloaded_prefix(
     out: &mut Vec<u8>,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     total: u64,
     bytes: usize,
 ) {

@@ -9,6 +9,7 @@
 
 use crate::bytes::{Append, Reader, numbered};
 use crate::code::{Code, Rejection};
+use crate::frame::Tag;
 use crate::frame::{self, Header, Kind};
 use crate::id::{GroupId, QueueId};
 use crate::limits::{BROWSE_MESSAGES_MAX, REMOVE_SEQUENCES_MAX};
@@ -172,7 +173,7 @@ pub fn browse_entry(out: &mut Vec<u8>, standing: &Standing, record: &[u8]) {
 /// where the next page starts and how many messages it appended.
 pub fn browse_page(
     out: &mut Vec<u8>,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     entries: impl FnOnce(&mut Vec<u8>) -> (u64, u32),
 ) {
     frame::write(out, Header::reply(Kind::Browse, Code::Ok, stream, request), |out| {
@@ -216,7 +217,7 @@ impl<'a> Sequences<'a> {
 pub fn encode_remove(
     queue: QueueId,
     sequences: &[u64],
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     out: &mut Vec<u8>,
 ) {
     frame::write(out, Header::request(Kind::Remove, stream, request), |out| {

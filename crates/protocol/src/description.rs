@@ -2,6 +2,7 @@
 
 use crate::bytes::{Append, Reader};
 use crate::code::{Code, Rejection};
+use crate::frame::Tag;
 use crate::frame::{self, Header, Kind};
 use crate::name::QueueName;
 use crate::options::QueueOptions;
@@ -36,7 +37,7 @@ impl<'a> Description<'a> {
 }
 
 /// Appends the reply to a describe.
-pub fn described(out: &mut Vec<u8>, (stream, request): (u32, u32), what: &Description<'_>) {
+pub fn described(out: &mut Vec<u8>, Tag { stream, request }: Tag, what: &Description<'_>) {
     let paused = u8::from(what.puts_paused) | u8::from(what.takes_paused) << 1;
     frame::write(out, Header::reply(Kind::Describe, Code::Ok, stream, request), |out| {
         what.options.encode(out);

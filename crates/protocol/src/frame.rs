@@ -32,7 +32,30 @@ pub struct Header {
     pub request: u32,
 }
 
+/// The numbers by which a reply names its request: see [`Header`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Tag {
+    /// The logical connection within the socket.
+    pub stream: u32,
+    /// The number that the client has chosen.
+    pub request: u32,
+}
+
+impl Tag {
+    /// The tag of a request in a stream.
+    #[inline]
+    pub const fn new(stream: u32, request: u32) -> Self {
+        Self { stream, request }
+    }
+}
+
 impl Header {
+    /// The numbers that a reply to this frame repeats.
+    #[inline]
+    pub fn tag(&self) -> Tag {
+        Tag::new(self.stream, self.request)
+    }
+
     /// The header of a request.
     #[inline]
     pub fn request(kind: Kind, stream: u32, request: u32) -> Self {

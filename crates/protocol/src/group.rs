@@ -8,6 +8,7 @@
 
 use crate::bytes::{Append, Reader};
 use crate::code::{Code, Rejection};
+use crate::frame::Tag;
 use crate::frame::{self, Header, Kind};
 use crate::id::{GroupId, QueueId};
 use crate::limits::GROUPS_PER_QUEUE_MAX;
@@ -226,7 +227,7 @@ pub fn group_entry(
 /// [`group_entry`] and `columns` figures.
 pub fn groups(
     out: &mut Vec<u8>,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     (count, columns): (usize, usize),
     entries: impl FnOnce(&mut Vec<u8>),
 ) {
@@ -237,7 +238,7 @@ pub fn groups(
 }
 
 /// Appends the reply to the change of a group.
-pub fn group(out: &mut Vec<u8>, (stream, request): (u32, u32), group: GroupId, changed: bool) {
+pub fn group(out: &mut Vec<u8>, Tag { stream, request }: Tag, group: GroupId, changed: bool) {
     frame::write(out, Header::reply(Kind::Group, Code::Ok, stream, request), |out| {
         out.u32s([group.0, u32::from(changed)]);
     });

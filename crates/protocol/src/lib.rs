@@ -41,7 +41,7 @@ pub mod trailer;
 mod withdrawal;
 
 pub use code::{Code, Level, Rejection};
-pub use frame::{Frame, HEADER_BYTES, Header, Split};
+pub use frame::{Frame, HEADER_BYTES, Header, Split, Tag};
 pub use id::{BlobId, GroupId, LeaseId, QueueId, SubscriptionId};
 pub use kind::{Kind, Permission, Target};
 pub use name::QueueName;

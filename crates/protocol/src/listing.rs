@@ -2,6 +2,7 @@
 
 use crate::bytes::{Append, Reader};
 use crate::code::{Code, Rejection};
+use crate::frame::Tag;
 use crate::frame::{self, Header, Kind};
 use crate::id::QueueId;
 use crate::limits::LIST_ENTRIES_MAX;
@@ -50,7 +51,7 @@ pub(crate) fn decode<'a>(reader: &mut Reader<'a>) -> Result<(u64, Vec<ListEntry<
 /// Appends the reply to a list: where the next page starts (0 after the last), then the entries.
 pub fn page<'a>(
     out: &mut Vec<u8>,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     next_cursor: u64,
     entries: impl ExactSizeIterator<Item = ListEntry<'a>>,
 ) {

@@ -8,6 +8,7 @@
 
 use crate::bytes::{Append, Reader, text};
 use crate::code::{Code, Rejection};
+use crate::frame::Tag;
 use crate::frame::{self, Header, Kind};
 use crate::id::{GroupId, LeaseId, QueueId};
 use crate::limits::{ATTRIBUTE_VALUE_BYTES_MAX, MOVE_MESSAGES_MAX};
@@ -110,7 +111,7 @@ impl Moved {
 }
 
 /// Appends the reply to a move.
-pub fn moved(out: &mut Vec<u8>, (stream, request): (u32, u32), moved: Moved) {
+pub fn moved(out: &mut Vec<u8>, Tag { stream, request }: Tag, moved: Moved) {
     frame::write(out, Header::reply(Kind::Move, Code::Ok, stream, request), |out| {
         out.u32s([moved.moved, moved.refused, u32::from(moved.more), 0]);
     });
@@ -155,7 +156,7 @@ pub fn encode_transfer(
     lease: (QueueId, LeaseId),
     ranges: &[Range],
     put: &Put<'_>,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     out: &mut Vec<u8>,
 ) {
     frame::write(out, Header::request(Kind::Transfer, stream, request), |out| {
@@ -176,7 +177,7 @@ pub(crate) fn decode_transferred<'a>(
 /// Appends the reply to a transfer.
 pub fn transferred(
     out: &mut Vec<u8>,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     settlement: Settlement,
     receipt: &Receipt<'_>,
 ) {

@@ -9,6 +9,7 @@
 use crate::bytes::{Append, Reader, words};
 use crate::code::{Code, Level, Rejection};
 use crate::copy;
+use crate::frame::Tag;
 use crate::frame::{self, Frame, HEADER_BYTES, Header, Kind};
 use crate::id::QueueId;
 use crate::limits::{PAYLOAD_BYTES_MAX, PUT_STRETCHES_MAX};
@@ -106,7 +107,7 @@ impl<'a> Put<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SinglePut<'a> {
     /// The stream and the number of the request.
-    pub ids: (u32, u32),
+    pub ids: Tag,
     /// The queue, which may not exist.
     pub queue: QueueId,
     /// The message in wire format.
@@ -137,7 +138,10 @@ impl<'a> SinglePut<'a> {
             return None;
         }
         let (record, rest) = bytes[START_BYTES..].split_at_checked(record_bytes)?;
-        Some((Self { ids: (ids as u32, (ids >> 32) as u32), queue: QueueId(queue), record }, rest))
+        Some((
+            Self { ids: Tag::new(ids as u32, (ids >> 32) as u32), queue: QueueId(queue), record },
+            rest,
+        ))
     }
 }
 
@@ -299,7 +303,7 @@ impl<'a> Receipt<'a> {
 #[inline]
 pub fn put(
     out: &mut Vec<u8>,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     first_sequence: u64,
     count: u32,
     level: Level,
@@ -311,7 +315,7 @@ pub fn put(
 }
 
 /// Appends the reply to a put, whatever became of it.
-pub fn receipt(out: &mut Vec<u8>, (stream, request): (u32, u32), receipt: &Receipt<'_>) {
+pub fn receipt(out: &mut Vec<u8>, Tag { stream, request }: Tag, receipt: &Receipt<'_>) {
     let header = Header::reply(Kind::Put, Code::Ok, stream, request);
     frame::write(out, header, |out| receipt.encode(out));
 }
@@ -326,7 +330,7 @@ mod tests {
     fn decoded(bytes: &[u8]) -> Option<(SinglePut<'_>, &[u8])> {
         let Split::Frame(frame) = frame::split(bytes, FRAME_BYTES_MAX).ok()? else { return None };
         let Request::Put(put) = Request::decode(frame).ok()? else { return None };
-        let (ids, record) = ((frame.header.stream, frame.header.request), put.records.as_bytes());
+        let (ids, record) = (frame.header.tag(), put.records.as_bytes());
         let is_single = (put.producer, put.records.count()) == (None, 1);
         let rest = &bytes[HEADER_BYTES + frame.body.len()..];
         (is_single && put.records.tags() == Tags::NONE)

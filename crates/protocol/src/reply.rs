@@ -4,6 +4,7 @@ use crate::blob::blob_id;
 use crate::bytes::{Append, Reader, text};
 use crate::code::{Code, Rejection};
 use crate::copy;
+use crate::frame::Tag;
 use crate::frame::{self, Frame, Header, Kind, REPLY};
 use crate::greeting::Welcome;
 use crate::id::{BlobId, GroupId, QueueId, SubscriptionId};
@@ -229,8 +230,8 @@ impl<'a> Reply<'a> {
 
     /// Appends this reply to a request of `kind` as one frame. The server's hot paths use the
     /// writers below instead; this is for programs that stand in for one.
-    pub fn encode(&self, kind: Kind, (stream, request): (u32, u32), out: &mut Vec<u8>) {
-        let ids = (stream, request);
+    pub fn encode(&self, kind: Kind, Tag { stream, request }: Tag, out: &mut Vec<u8>) {
+        let ids = Tag::new(stream, request);
         let body = |out: &mut Vec<u8>, append: &dyn Fn(&mut Vec<u8>)| {
             frame::write(out, Header::reply(kind, Code::Ok, stream, request), append);
         };
@@ -299,7 +300,7 @@ fn flag(number: u64) -> Result<bool, Rejection> {
 
 /// Appends a refusal: the code in the header, the sentence as the body.
 #[cold]
-pub fn refused(out: &mut Vec<u8>, kind: Kind, (stream, request): (u32, u32), why: Rejection) {
+pub fn refused(out: &mut Vec<u8>, kind: Kind, Tag { stream, request }: Tag, why: Rejection) {
     // Every kind that needs a permission can be refused for want of it, and any request for a
     // Raft group that is absent.
     debug_assert!(
@@ -313,14 +314,14 @@ pub fn refused(out: &mut Vec<u8>, kind: Kind, (stream, request): (u32, u32), why
 }
 
 /// Appends a reply whose body is one number: an id, or how many messages were removed.
-pub fn number(out: &mut Vec<u8>, kind: Kind, (stream, request): (u32, u32), number: u64) {
+pub fn number(out: &mut Vec<u8>, kind: Kind, Tag { stream, request }: Tag, number: u64) {
     frame::write(out, Header::reply(kind, Code::Ok, stream, request), |out| {
         out.u64s([number]);
     });
 }
 
 /// Appends a reply without a body: to a ping, a credit, an alter or a pause.
-pub fn done(out: &mut Vec<u8>, kind: Kind, (stream, request): (u32, u32)) {
+pub fn done(out: &mut Vec<u8>, kind: Kind, Tag { stream, request }: Tag) {
     out.extend_from_slice(&Header::reply(kind, Code::Ok, stream, request).encode());
 }
 
@@ -328,14 +329,14 @@ pub fn done(out: &mut Vec<u8>, kind: Kind, (stream, request): (u32, u32)) {
 pub fn pair(
     out: &mut Vec<u8>,
     kind: Kind,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     (first, second): (u32, u32),
 ) {
-    number(out, kind, (stream, request), u64::from(first) | u64::from(second) << 32);
+    number(out, kind, Tag { stream, request }, u64::from(first) | u64::from(second) << 32);
 }
 
 /// Appends the reply to a declaration.
-pub fn declared(out: &mut Vec<u8>, (stream, request): (u32, u32), queue: QueueId, created: bool) {
+pub fn declared(out: &mut Vec<u8>, Tag { stream, request }: Tag, queue: QueueId, created: bool) {
     frame::write(out, Header::reply(Kind::Declare, Code::Ok, stream, request), |out| {
         out.u64s([queue.0, u64::from(created)]);
     });

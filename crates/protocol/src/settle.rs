@@ -9,6 +9,7 @@
 
 use crate::bytes::{Append, Reader, words};
 use crate::code::{Code, Rejection};
+use crate::frame::Tag;
 use crate::frame::{self, Frame, HEADER_BYTES, Header, Kind};
 use crate::id::{LeaseId, QueueId};
 use crate::limits::{RANGES_MAX, TAKE_MESSAGES_MAX};
@@ -136,7 +137,7 @@ impl<'a> Settle<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SingleAck {
     /// The stream and the number of the request.
-    pub ids: (u32, u32),
+    pub ids: Tag,
     /// The queue, which may not exist.
     pub queue: QueueId,
     /// The lease.
@@ -154,7 +155,7 @@ impl SingleAck {
         const START: u64 = (Kind::Ack as u64) << 32 | (SETTLE_BYTES + RANGE_BYTES) as u64;
         let front = bytes.first_chunk::<{ Self::BYTES }>()?;
         let [start, ids, queue, lease, ranges, range] = words(front);
-        let ids = (ids as u32, (ids >> 32) as u32);
+        let ids = Tag::new(ids as u32, (ids >> 32) as u32);
         ((start, ranges, range) == (START, 1, 1 << 32) && queue != 0).then_some(Self {
             ids,
             queue: QueueId(queue),
@@ -170,7 +171,7 @@ pub fn encode_settle(
     kind: Kind,
     lease: (QueueId, LeaseId),
     ranges: &[Range],
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     out: &mut Vec<u8>,
 ) {
     debug_assert!(matches!(kind, Kind::Ack | Kind::Nack) && !ranges.is_empty());
@@ -192,7 +193,7 @@ pub fn encode_nack(
     lease: (QueueId, LeaseId),
     ranges: &[Range],
     delay_ms: u32,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     out: &mut Vec<u8>,
 ) {
     frame::write(out, Header::request(Kind::Nack, stream, request), |out| {
@@ -319,7 +320,7 @@ impl<'a> Verdicts<'a> {
 pub fn settled(
     out: &mut Vec<u8>,
     kind: Kind,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     settlement: Settlement,
     verdicts: &[RangeVerdict],
 ) {

@@ -10,6 +10,7 @@
 
 use crate::bytes::{Append, Reader, words};
 use crate::code::{Code, Rejection};
+use crate::frame::Tag;
 use crate::frame::{Frame, HEADER_BYTES, Kind, REPLY};
 use crate::id::{GroupId, LeaseId, QueueId};
 use crate::limits::TAKE_MESSAGES_MAX;
@@ -81,7 +82,7 @@ impl Take {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SingleTake<'a> {
     /// The stream and the number of the request.
-    pub ids: (u32, u32),
+    pub ids: Tag,
     /// The body of the frame.
     pub body: &'a [u8; TAKE_BYTES],
 }
@@ -95,8 +96,9 @@ impl<'a> SingleTake<'a> {
     pub fn first(bytes: &'a [u8]) -> Option<Self> {
         let frame = bytes.first_chunk::<{ SingleTake::BYTES }>()?;
         let [start, ids, _, limits] = words(frame);
-        (start == (Kind::Take as u64) << 32 | TAKE_BYTES as u64 && limits as u32 == 1)
-            .then_some(Self { ids: (ids as u32, (ids >> 32) as u32), body: frame.last_chunk()? })
+        (start == (Kind::Take as u64) << 32 | TAKE_BYTES as u64 && limits as u32 == 1).then_some(
+            Self { ids: Tag::new(ids as u32, (ids >> 32) as u32), body: frame.last_chunk()? },
+        )
     }
 
     /// Returns the take, unless it is invalid.
@@ -249,14 +251,14 @@ pub fn single_delivery(
     sequence: u64,
     record: &[u8],
 ) {
-    single_message(out, (stream, request), (lease, lease_ms), (sequence, 1, record));
+    single_message(out, Tag { stream, request }, (lease, lease_ms), (sequence, 1, record));
 }
 
 /// Like [`single_delivery`], for a message with any number of deliveries.
 #[inline]
 pub fn single_message(
     out: &mut Vec<u8>,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     (lease, lease_ms): (LeaseId, u32),
     (sequence, deliveries, record): (u64, u32, &[u8]),
 ) {

@@ -1,6 +1,7 @@
 //! A withdrawal ends the waits of earlier requests. It is a ping with their numbers as its body, so
 //! a server that does not know it only refuses that ping.
 
+use crate::frame::Tag;
 use crate::frame::{self, Frame, Header, Kind};
 
 /// The oldest version of the protocol whose servers keep the connection after that refusal.
@@ -9,7 +10,7 @@ pub const WITHDRAWAL_VERSION: u16 = 2;
 pub const WITHDRAWN_MAX: usize = 4_096;
 
 /// Appends a withdrawal of the requests with these numbers.
-pub fn encode_withdrawal(numbers: &[u32], (stream, request): (u32, u32), out: &mut Vec<u8>) {
+pub fn encode_withdrawal(numbers: &[u32], Tag { stream, request }: Tag, out: &mut Vec<u8>) {
     frame::write(out, Header::request(Kind::Ping, stream, request), |out| {
         out.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
     });

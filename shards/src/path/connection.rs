@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 
+use ringway_protocol::Tag;
 use ringway_protocol::frame::REPLY;
 use ringway_protocol::{
     Code, HEADER_BYTES, Header, Kind, LeaseId, QueueId, Rejection, frame, reply,
@@ -447,7 +448,7 @@ impl<S> Connection<S> {
             let is_clean =
                 why.code == Code::Draining && self.elsewhere == 0 && !self.has_lost_reply;
             let stream = if is_clean { reply::CLEAN_GOODBYE } else { 0 };
-            reply::refused(&mut self.outbox.bytes, Kind::Goodbye, (stream, 0), why);
+            reply::refused(&mut self.outbox.bytes, Kind::Goodbye, Tag::new(stream, 0), why);
         }
     }
 

@@ -514,6 +514,7 @@ mod tests {
     use ringway_protocol::{GroupId, LeaseId, Records, Split, frame, record};
 
     use super::*;
+    use ringway_protocol::Tag;
 
     /// Checks where a request is served that arrives on shard 1. `expected` is a shard, 99 for
     /// several shards, or the code of the refusal.
@@ -596,7 +597,7 @@ mod tests {
         assert_eq!(count_in(&frame(Request::Publish(Publish { name: "a.b", records }))), 5);
         let mut bytes = Vec::new();
         let ranges = [Range { first: 0, count: 1 }, Range { first: 3, count: 9 }];
-        encode_transfer((queue, lease), &ranges, &put, (0, 1), &mut bytes);
+        encode_transfer((queue, lease), &ranges, &put, Tag::new(0, 1), &mut bytes);
         assert_eq!(count_in(&bytes), 5);
         assert_eq!(count_in(&frame(Request::Ping)), 0);
         let mut short = frame(Request::Ping);

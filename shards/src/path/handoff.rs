@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::task::Waker;
 
+use ringway_protocol::Tag;
 use ringway_protocol::bytes::Append;
 use ringway_protocol::{
     BlobId, Code, Frame, HEADER_BYTES, Header, Kind, LeaseId, QueueId, Rejection, copy, reply,
@@ -665,7 +666,7 @@ pub fn complete_entry(batch: &mut Vec<u8>, start: usize, performed: Performed) {
             batch[at].copy_from_slice(&released.to_le_bytes());
         }
         Performed::Waiting(_) | Performed::Parked(_) => batch.truncate(start),
-        Performed::Broken(why) => reply::refused(batch, Kind::Goodbye, (0, 0), why),
+        Performed::Broken(why) => reply::refused(batch, Kind::Goodbye, Tag::new(0, 0), why),
     }
 }
 

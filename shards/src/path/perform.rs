@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
+use ringway_protocol::Tag;
 use ringway_protocol::limits::{
     ATTRIBUTES_BYTES_MAX, CREDIT_BYTES_MAX, FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX,
 };
@@ -185,8 +186,8 @@ pub struct Asker {
 
 impl Asker {
     #[inline]
-    fn ids(&self) -> (u32, u32) {
-        (self.origin.stream, self.origin.request)
+    fn ids(&self) -> Tag {
+        Tag::new(self.origin.stream, self.origin.request)
     }
 }
 
@@ -662,7 +663,7 @@ impl Performer {
             return Err(TOO_MUCH);
         }
         self.stores.of(credit.queue).credit(credit, asker.origin)?;
-        let (stream, request) = asker.ids();
+        let Tag { stream, request } = asker.ids();
         frame::write(out, Header::reply(Kind::Credit, Code::Ok, stream, request), |_| ());
         Ok(Performed::Promising(more))
     }

@@ -4,6 +4,7 @@
 //! `ringway_protocol::reply`. Deliveries are written here, because their long runs are sent
 //! directly from their segments, and only short runs are copied.
 
+use ringway_protocol::Tag;
 use ringway_protocol::frame::HEADER_BYTES;
 use ringway_protocol::reply::{DELIVERY_BYTES, RUN_BYTES, delivery_prefix};
 use ringway_protocol::{Code, Header, Kind, copy};
@@ -16,7 +17,7 @@ use crate::world::{Outgoing, PinnedSlice};
 /// from their segments.
 pub fn delivery(
     out: &mut Outgoing,
-    (stream, request): (u32, u32),
+    Tag { stream, request }: Tag,
     taken: &mut Taken,
     may_pin: bool,
 ) {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
+use ringway_protocol::Tag;
 use ringway_protocol::record::{self, REPLY_TO};
 use ringway_protocol::request::{Failed, Finish, Outcome, Range, encode_settle};
 use ringway_protocol::{Kind, LeaseId, QueueId, Record, Request};
@@ -205,7 +206,7 @@ impl Ended {
 fn acknowledge(ids: (QueueId, LeaseId), indices: std::ops::Range<u32>, out: &mut Vec<u8>) {
     if !indices.is_empty() {
         let range = Range { first: indices.start, count: indices.end - indices.start };
-        encode_settle(Kind::Ack, ids, &[range], (0, 0), out);
+        encode_settle(Kind::Ack, ids, &[range], Tag::new(0, 0), out);
     }
 }
 

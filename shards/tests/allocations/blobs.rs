@@ -2,6 +2,7 @@
 //! is allocated for a thousand more.
 
 use crate::{ALLOCATOR, Client, alone, take};
+use ringway_protocol::Tag;
 use ringway_protocol::request::{Download, Put, Range, Upload, encode_settle};
 use ringway_protocol::{
     Attribute, BlobId, Kind, LeaseId, QueueId, Records, Reply, Request, record,
@@ -71,7 +72,7 @@ impl Peer {
 
     fn settle(&mut self, queue: QueueId, lease: LeaseId) {
         let all = [Range { first: 0, count: 1 }];
-        encode_settle(Kind::Ack, (queue, lease), &all, (0, 1), &mut self.out);
+        encode_settle(Kind::Ack, (queue, lease), &all, Tag::new(0, 1), &mut self.out);
         self.send();
         self.client.read(|reply| match reply {
             Reply::Settled(settled, _) => assert_eq!(settled.settled, 1),

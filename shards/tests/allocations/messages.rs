@@ -2,6 +2,7 @@
 //! them to queues of the other shard, and some of them with subscriptions.
 
 use crate::{Client, alone, expect_clean, plane, sum, take};
+use ringway_protocol::Tag;
 use ringway_protocol::request::{Put, Range, Subscribe, encode_settle};
 use ringway_protocol::{GroupId, HEADER_BYTES, Kind, LeaseId, Records, Reply, Request, record};
 
@@ -36,7 +37,7 @@ impl Peer {
         let queue = client.queue_on(shard, &format!("queue-{number}"));
         let mut requests = Vec::new();
         let all = [Range { first: 0, count: batch }];
-        encode_settle(Kind::Ack, (queue, LeaseId::NONE), &all, (0, 1), &mut requests);
+        encode_settle(Kind::Ack, (queue, LeaseId::NONE), &all, Tag::new(0, 1), &mut requests);
         let acknowledgement_bytes = requests.len();
         let mut records = Vec::new();
         (0..batch).for_each(|_| record::write(&mut records, &[], &[7; 100]));

@@ -3,6 +3,7 @@
 //! allocates for itself is left to it.)
 
 use crate::{Client, alone, expect_clean, plane, take};
+use ringway_protocol::Tag;
 use ringway_protocol::pattern::Pattern;
 use ringway_protocol::record::Attribute;
 use ringway_protocol::request::{Binding, Publish, Put, Range, Take, encode_transfer};
@@ -59,7 +60,7 @@ impl Peer {
         Request::Take(take(jobs, 100)).encode(0, 2, &mut work);
         let put = Put::new(results, one);
         let all = [Range { first: 0, count: 1 }];
-        encode_transfer((jobs, LeaseId::NONE), &all, &put, (0, 3), &mut transfer);
+        encode_transfer((jobs, LeaseId::NONE), &all, &put, Tag::new(0, 3), &mut transfer);
         for_good(results).encode(0, 4, &mut rest);
         Request::Publish(Publish { name: &topic, records: one }).encode(0, 5, &mut rest);
         Request::Put(Put::new(spread, keyed)).encode(0, 6, &mut rest);

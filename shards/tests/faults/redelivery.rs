@@ -2,6 +2,7 @@
 
 use crate::peer::{Peer, name_on, routes, take_of};
 use crate::process;
+use ringway_protocol::Tag;
 use ringway_protocol::reply::Settlement;
 use ringway_protocol::request::{BACK_OFF, Range, Take, encode_nack, encode_settle};
 use ringway_protocol::{Attribute, Kind, LeaseId, QueueId, QueueOptions, Reply, Request};
@@ -48,8 +49,8 @@ fn take_with(peer: &mut Peer, take: Take) -> Option<Got> {
 fn settle(peer: &mut Peer, kind: Kind, place: (QueueId, LeaseId)) -> Settlement {
     let mut bytes = Vec::new();
     match kind {
-        Kind::Nack => encode_nack(place, &ALL, BACK_OFF, (0, 7), &mut bytes),
-        kind => encode_settle(kind, place, &ALL, (0, 7), &mut bytes),
+        Kind::Nack => encode_nack(place, &ALL, BACK_OFF, Tag::new(0, 7), &mut bytes),
+        kind => encode_settle(kind, place, &ALL, Tag::new(0, 7), &mut bytes),
     }
     peer.say(&bytes);
     let received = peer.next();
@@ -94,7 +95,7 @@ fn a_message_whose_acknowledgement_is_lost_comes_again_and_says_so() {
             let got = take_with(&mut consumer, short).expect("a message");
             assert_eq!(got.deliveries, 1);
             let mut ack = Vec::new();
-            encode_settle(Kind::Ack, (queue, got.lease), &ALL, (0, 9), &mut ack);
+            encode_settle(Kind::Ack, (queue, got.lease), &ALL, Tag::new(0, 9), &mut ack);
             if answers {
                 // What is on the way is cut off in the middle.
                 consumer.say(&ack[..ack.len() - 1]);

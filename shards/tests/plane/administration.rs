@@ -4,6 +4,7 @@ use crate::bindings::{bind, publish};
 use crate::peer::{Peer, name_on, plane, take};
 use crate::spread::{declare, figure, keyed, peers};
 use crate::waiting::within;
+use ringway_protocol::Tag;
 use ringway_protocol::name::partition_of;
 use ringway_protocol::reply::Removal;
 use ringway_protocol::request::{Browse, MessageState, Put, Take, encode_remove};
@@ -47,7 +48,7 @@ fn messages_are_shown_and_removed_on_any_shard() {
             let all: Vec<_> = (first..first + 5).collect();
             assert_eq!(browse(peer, queue), all);
             let (mut request, number) = (Vec::new(), peer.number());
-            encode_remove(queue, &[all[1], all[3], 1 << 40], (0, number), &mut request);
+            encode_remove(queue, &[all[1], all[3], 1 << 40], Tag::new(0, number), &mut request);
             peer.say(&request);
             let removed = peer.next();
             let expected = Removal { removed: 2, missing: 1 };
@@ -189,7 +190,7 @@ fn removed_messages_of_a_spread_queue_go_by_their_sequences() {
     assert_eq!(all, sequences.iter().copied().collect(), "a look shows all parts");
     let kept = sequences.split_off(3);
     let (mut request, number) = (Vec::new(), peers[1].number());
-    encode_remove(queue, &sequences, (0, number), &mut request);
+    encode_remove(queue, &sequences, Tag::new(0, number), &mut request);
     peers[1].say(&request);
     let removed = peers[1].next();
     let expected = Removal { removed: 3, missing: 0 };

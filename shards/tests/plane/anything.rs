@@ -3,6 +3,7 @@
 
 use crate::peer::{Peer, Received, plane};
 use crate::spread::peers;
+use ringway_protocol::Tag;
 use ringway_protocol::frame::REPLY;
 use ringway_protocol::pattern::Pattern;
 use ringway_protocol::request::{
@@ -130,7 +131,7 @@ impl Chooser {
 
     /// Appends some request.
     fn request(&mut self, number: u32, out: &mut Vec<u8>) {
-        let (queue, other, ids) = (self.queue(), self.queue(), (0, number));
+        let (queue, other, ids) = (self.queue(), self.queue(), Tag::new(0, number));
         let (lease_of, lease) = self.lease();
         let range = [Range { first: self.below(3) as u32, count: 1 + self.below(5) as u32 }];
         let (records, count) = self.records();

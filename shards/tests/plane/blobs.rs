@@ -4,6 +4,7 @@
 use crate::peer::{Peer, Received, name_on, plane, routes, take};
 use crate::spread::figure;
 use crate::waiting::reaches;
+use ringway_protocol::Tag;
 use ringway_protocol::request::{Download, Move, Publish, Put, Range, Upload, encode_nack};
 use ringway_protocol::{
     Attribute, BlobId, Code, GroupId, LeaseId, QueueId, QueueOptions, Records, Reply, Request,
@@ -236,7 +237,13 @@ fn a_dead_letter_keeps_its_blob_until_its_queue_goes() {
     assert_eq!(put(&mut peer, queue, blob, 300_000).code(), Code::Ok);
     let (lease, ..) = take_one(&mut peer, queue);
     let (mut nack, number) = (Vec::new(), peer.number());
-    encode_nack((queue, lease), &[Range { first: 0, count: 1 }], u32::MAX, (0, number), &mut nack);
+    encode_nack(
+        (queue, lease),
+        &[Range { first: 0, count: 1 }],
+        u32::MAX,
+        Tag::new(0, number),
+        &mut nack,
+    );
     peer.say(&nack);
     assert_eq!(peer.next().code(), Code::Ok);
     peer.ask(Request::Delete { queue });

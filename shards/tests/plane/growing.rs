@@ -3,6 +3,7 @@
 use crate::peer::{Peer, batch, name_on, plane, routes, subscribe, take};
 use crate::spread::{declare, figure, keyed, peers};
 use crate::waiting::{until, within};
+use ringway_protocol::Tag;
 use ringway_protocol::record::{self, Attribute};
 use ringway_protocol::reply::Moved;
 use ringway_protocol::request::{
@@ -44,7 +45,7 @@ fn nack(peer: &mut Peer, queue: QueueId, lease: LeaseId, count: u32) {
     let (mut request, number) = (Vec::new(), peer.number());
     let all = [Range { first: 0, count }];
     let delay = ringway_protocol::request::DEAD_LETTER;
-    encode_nack((queue, lease), &all, delay, (0, number), &mut request);
+    encode_nack((queue, lease), &all, delay, Tag::new(0, number), &mut request);
     peer.say(&request);
     let settled = peer.next();
     assert!(matches!(settled.reply(), Reply::Settled(it, _) if it.settled == count));

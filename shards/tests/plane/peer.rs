@@ -1,6 +1,7 @@
 //! A client that sends what it is told to, one request or many at a time, and the planes that it
 //! meets.
 
+use ringway_protocol::Tag;
 use ringway_protocol::greeting::{Greet, stream_for};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::name::partition_of;
@@ -238,7 +239,7 @@ impl Peer {
     pub fn ack(&mut self, queue: QueueId, lease: LeaseId, count: u32) -> (u32, u32, u32) {
         let (mut bytes, number) = (Vec::new(), self.number());
         let all = [Range { first: 0, count }];
-        encode_settle(Kind::Ack, (queue, lease), &all, (0, number), &mut bytes);
+        encode_settle(Kind::Ack, (queue, lease), &all, Tag::new(0, number), &mut bytes);
         self.say(&bytes);
         match self.next().reply() {
             Reply::Settled(settled, _) => (settled.settled, settled.stale, settled.unknown),
@@ -250,7 +251,7 @@ impl Peer {
     pub fn nack(&mut self, queue: QueueId, lease: LeaseId, count: u32, delay_ms: u32) {
         let (mut bytes, number) = (Vec::new(), self.number());
         let all = [Range { first: 0, count }];
-        encode_nack((queue, lease), &all, delay_ms, (0, number), &mut bytes);
+        encode_nack((queue, lease), &all, delay_ms, Tag::new(0, number), &mut bytes);
         self.say(&bytes);
         let settled = self.next();
         assert!(matches!(settled.reply(), Reply::Settled(it, _) if it.settled == count));

@@ -2,6 +2,7 @@
 
 use crate::peer::{Peer, name_on, plane, take};
 use crate::spread::{declare, figure, keyed, peers};
+use ringway_protocol::Tag;
 use ringway_protocol::pattern::Pattern;
 use ringway_protocol::record::Attribute;
 use ringway_protocol::reply::Moved;
@@ -44,7 +45,7 @@ fn a_transfer_acknowledges_a_part_and_puts_to_several() {
         for expected in [(1, 0), (0, 1)] {
             let (mut request, number) = (Vec::new(), peer.number());
             let all = [Range { first: 0, count: 1 }];
-            encode_transfer((jobs, lease), &all, &put, (0, number), &mut request);
+            encode_transfer((jobs, lease), &all, &put, Tag::new(0, number), &mut request);
             peer.say(&request);
             let received = peer.next();
             let Reply::Transferred(settled, receipt) = received.reply() else {
@@ -142,7 +143,7 @@ fn dead_letters_of_all_parts_are_one_queue() {
         let lease = peers[0].take(queue, 2).lease;
         let (mut request, number) = (Vec::new(), peers[0].number());
         let all = [Range { first: 0, count: 2 }];
-        encode_nack((queue, lease), &all, 0, (0, number), &mut request);
+        encode_nack((queue, lease), &all, 0, Tag::new(0, number), &mut request);
         peers[0].say(&request);
         let settled = peers[0].next();
         let Reply::Settled(settled, _) = settled.reply() else { panic!("{settled:?}") };
@@ -177,7 +178,7 @@ fn a_shard_that_is_not_there_is_no_end_of_an_operation() {
             let (mut request, number) = (Vec::new(), peer.number());
             let (put, all) = (Put::new(to, records), [Range { first: 0, count: 1 }]);
             let lease = LeaseId::new(1, 200, 7);
-            encode_transfer((from, lease), &all, &put, (0, number), &mut request);
+            encode_transfer((from, lease), &all, &put, Tag::new(0, number), &mut request);
             peer.say(&request);
             assert_eq!(peer.next().code(), Code::NoSuchQueue, "a transfer {from:?} {to:?}");
             let (to, group) = (Some(to), GroupId::DEFAULT);
@@ -316,7 +317,7 @@ fn a_message_that_names_a_blob_leaves_nothing_on_other_parts() {
         let lease = peer.take(jobs, 1).lease;
         let (mut request, number) = (Vec::new(), peer.number());
         let (put, all) = (Put::new(results, records), [Range { first: 0, count: 1 }]);
-        encode_transfer((jobs, lease), &all, &put, (0, number), &mut request);
+        encode_transfer((jobs, lease), &all, &put, Tag::new(0, number), &mut request);
         peer.say(&request);
         assert_eq!(peer.next().code(), Code::Unsupported);
         assert_eq!(figure(peer, results, "messages"), 0, "after a transfer");

@@ -3,6 +3,7 @@
 use crate::peer::{Delivered, Peer, Received, plane, routes, subscribe};
 use crate::spread::{declare, figure, peers};
 use crate::waiting::{until, within};
+use ringway_protocol::Tag;
 use ringway_protocol::frame::REPLY;
 use ringway_protocol::request::{Credit, Subscribe};
 use ringway_protocol::{Code, Kind, QueueId, Reply, Request, SpreadOrder, SubscriptionId};
@@ -204,7 +205,7 @@ fn many_subscriptions_share_what_comes() {
                         });
                         let lease = (queue, delivered.lease);
                         let kind = Kind::Ack;
-                        let name = (0, u32::MAX);
+                        let name = Tag::new(0, u32::MAX);
                         ringway_protocol::request::encode_settle(
                             kind, lease, &all, name, &mut bytes,
                         );

@@ -2,6 +2,7 @@
 //! not notice.
 
 use crate::peer::{Peer, Received, batch, name_on, plane, routes, take};
+use ringway_protocol::Tag;
 use ringway_protocol::request::{Put, Range, Take, encode_settle};
 use ringway_protocol::{
     Attribute, Code, FullPolicy, Kind, LeaseId, PriorityOrder, QueueId, QueueOptions, Records,
@@ -122,7 +123,7 @@ fn consumed(options: QueueOptions, acknowledged: bool, way: Way) -> Vec<String> 
     for ((number, frame), lease) in (0..).zip(&mut frames).zip(leases) {
         frame.clear();
         let ranges = [Range { first: 0, count: 1 }];
-        encode_settle(Kind::Ack, (queue, lease), &ranges, (number % 3, number), frame);
+        encode_settle(Kind::Ack, (queue, lease), &ranges, Tag::new(number % 3, number), frame);
     }
     seen.extend(exchange(&mut peer, &frames, way).iter().map(|it| format!("{it:?}")));
     let stat = peer.ask(Request::Stat { queue: Some(queue) });
@@ -212,7 +213,7 @@ fn with_attributes(features: u32, priority: PriorityOrder, way: Way) -> Vec<Stri
                     kind,
                     (queue, it.lease),
                     &[Range { first: 0, count: 1 }],
-                    (0, 1),
+                    Tag::new(0, 1),
                     &mut frame,
                 );
                 settlements.push(frame);

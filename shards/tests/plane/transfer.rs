@@ -3,6 +3,7 @@
 use crate::bindings::{bind, publish};
 use crate::peer::{Peer, batch, name_on, plane, routes, take};
 use crate::waiting::reaches;
+use ringway_protocol::Tag;
 use ringway_protocol::request::{Put, Range, encode_transfer};
 use ringway_protocol::{Code, FullPolicy, LeaseId, QueueId, QueueOptions, Records, Reply, Request};
 use std::time::Duration;
@@ -12,7 +13,7 @@ fn send(peer: &mut Peer, from: (QueueId, LeaseId), first: u32, to: QueueId, resu
     let (bytes, number) = (batch(&[result]), peer.number());
     let put = Put::new(to, Records::parse(&bytes, 1).expect("a record"));
     let mut request = Vec::new();
-    encode_transfer(from, &[Range { first, count: 1 }], &put, (0, number), &mut request);
+    encode_transfer(from, &[Range { first, count: 1 }], &put, Tag::new(0, number), &mut request);
     peer.say(&request);
     number
 }

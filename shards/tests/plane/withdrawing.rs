@@ -1,5 +1,6 @@
 //! A withdrawal ends waits on any shard, and leaves the other requests of its connection alone.
 
+use ringway_protocol::Tag;
 use ringway_protocol::options::FullPolicy;
 use ringway_protocol::request::{Put, Take, WITHDRAWN_MAX, encode_withdrawal};
 use ringway_protocol::{Code, QueueId, QueueOptions, Records, Reply, Request};
@@ -20,7 +21,7 @@ fn declare(peer: &mut Peer, name: &str, options: QueueOptions) -> QueueId {
 
 /// Sends some bytes, and a withdrawal in the same write.
 fn withdraw(peer: &mut Peer, mut bytes: Vec<u8>, numbers: &[u32]) {
-    encode_withdrawal(numbers, (0, peer.number()), &mut bytes);
+    encode_withdrawal(numbers, Tag::new(0, peer.number()), &mut bytes);
     peer.say(&bytes);
 }
 

@@ -2,6 +2,7 @@
 
 use crate::peer::{Peer, batch, name_on, plane, take};
 use crate::waiting::succeeds;
+use ringway_protocol::Tag;
 use ringway_protocol::request::{DEAD_LETTER, Put, Range, encode_transfer};
 use ringway_protocol::{Attribute, Code, QueueId, Records, Reply, Request, record};
 use std::thread::sleep;
@@ -40,7 +41,7 @@ fn work(peer: &mut Peer, queue: QueueId, flow: QueueId, result: &[u8]) {
     let put = Put::new(flow, Records::parse(&answer, 1).expect("a record"));
     let (number, mut request) = (peer.number(), Vec::new());
     let ranges = [Range { first: 0, count: 1 }];
-    encode_transfer((queue, lease), &ranges, &put, (0, number), &mut request);
+    encode_transfer((queue, lease), &ranges, &put, Tag::new(0, number), &mut request);
     peer.say(&request);
     assert_eq!(peer.next().code(), Code::Ok);
 }

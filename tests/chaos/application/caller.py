@@ -21,6 +21,7 @@ from typing import TypeVar
 
 import ringway
 
+import controlled
 import ledger
 from workflows import DEFINITIONS
 
@@ -58,7 +59,7 @@ class User:
         self.flows = {name: self.client.flow(self.prefix + name) for name in DEFINITIONS}
         for name, definition in DEFINITIONS.items():
             self.insist(partial(self.flows[name].define, definition.replace("@", self.prefix)))
-        self.producer = Producer(self, arguments) if arguments.job_control else None
+        self.producer = Producer(self, arguments)
 
     def polls(self) -> Iterator[None]:
         """Yields again and again, with pauses, until the patience has ended."""
@@ -140,7 +141,7 @@ class User:
                 task = partial(self.instance, kind, self.new_case(), chance.uniform(0, 0.3))
             threads.append(threading.Thread(target=task))
             threads[-1].start()
-            if self.producer and chance.random() < 0.2:
+            if chance.random() < 0.2:
                 threads += self.producer.begin(chance)
         for thread in threads:
             thread.join()
@@ -152,8 +153,7 @@ class User:
 
     def finish(self) -> None:
         """Lets steps run that should have been withdrawn, and notes the dead letters."""
-        if self.producer:
-            self.producer.finish()
+        self.producer.finish()
         if all(self.count_messages() for _ in self.polls()):
             ledger.note("left", user=self.name, messages=self.count_messages())
         self.insist(self.queues["held"].resume)
@@ -181,11 +181,9 @@ class Producer:
     """The tasks and the schedule of a user, in a queue with limits."""
 
     def __init__(self, user: User, arguments: argparse.Namespace) -> None:
-        import controlled  # the clients of older versions cannot import it
-
         self.user = user
         self.cases: list[str] = []
-        self.kinds = TASKS + ["novel", "novel", "doomed"] * arguments.deploys
+        self.kinds = [*TASKS, "novel", "novel", "doomed"]
         name = user.prefix + "limited"
         options = {"deliveries_max": 0, "dedup": user.patience, **controlled.CONTROLS}
         self.queue = user.insist(partial(user.client.declare, name, **options))
@@ -299,8 +297,6 @@ def main() -> None:
     for name in ["--address", "--token-file", "--user", "--prefix", "--seed"]:
         parser.add_argument(name, required=True)
     parser.add_argument("--patience", type=float, required=True)
-    parser.add_argument("--job-control", action="store_true")
-    parser.add_argument("--deploys", action="store_true")
     arguments = parser.parse_args()
     threading.excepthook = abort
     user = User(arguments)

@@ -160,15 +160,9 @@ struct Settings {
     /// The folder with the application's Python package `ringway`
     #[arg(long, value_name = "DIR", default_value = PYTHON_CLIENT, hide_default_value = true)]
     python_client: PathBuf,
-    /// Leave out the application's pools in Go, which need a recent server and `scripts/go.sh`
-    #[arg(long, requires = "application")]
-    without_go: bool,
     /// How long the application waits for a call or an instance; more than --round
     #[arg(long, value_name = "TIME", default_value = "3m")]
     patience: humantime::Duration,
-    /// Give the application's pools all permissions, as those of older versions need
-    #[arg(long, requires = "application")]
-    trusted_pools: bool,
     /// Send requests from the tables of all operations to servers with little memory and a small
     /// disk. Each round has the next seed
     #[arg(long, conflicts_with_all = ["application", "year", "data", "backlog", "only", "plant"])]

@@ -23,7 +23,7 @@ pub fn check(input: &[u8]) {
     let Ok(reply) = decoded else { return };
     let kind = Kind::from_number(frame.header.kind & !REPLY).expect("its reply was accepted");
     let mut written = Vec::new();
-    reply.encode(kind, (frame.header.stream, frame.header.request), &mut written);
+    reply.encode(kind, frame.header.tag(), &mut written);
     // A welcome has texts that are ignored.
     assert!(matches!(reply, Reply::Welcome(_)) || written == bytes_of(frame), "{reply:?}");
     match reply {

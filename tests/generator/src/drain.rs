@@ -9,6 +9,7 @@ use ringway_checker::Ask;
 use ringway_checker::chance::Chance;
 use ringway_checker::clients::Outside;
 use ringway_checker::clients::peer::{Arrival, Asked, Peer, Standing};
+use ringway_protocol::Tag;
 use ringway_protocol::reply::QUEUE_COLUMNS;
 use ringway_protocol::request::{
     Browse, ChangeGroup, DEAD_LETTER, Failed, Finish, GroupFlags, GroupOperation, MessageState,
@@ -383,8 +384,11 @@ impl Drain<'_> {
             let range = Range { first: ends[at].0 as u32, count: 1 };
             match ends[at].1 {
                 Some(outcome) => {
-                    Request::Finish(Finish { queue, lease, range, outcome })
-                        .encode(ids.0, ids.1, out);
+                    Request::Finish(Finish { queue, lease, range, outcome }).encode(
+                        ids.stream,
+                        ids.request,
+                        out,
+                    );
                 }
                 None => encode_settle(Kind::Ack, (queue, lease), &[range], ids, out),
             }
@@ -458,13 +462,14 @@ impl Drain<'_> {
     ) -> Checked<Vec<Value>> {
         let asks = Vec::from_iter(asks.map(|it| it.to_string()));
         let replies = self.exchange(asks.len(), &mut |index, ids, out| {
-            Request::Workflow { queue, ask: &asks[index] }.encode(ids.0, ids.1, out);
+            Request::Workflow { queue, ask: &asks[index] }.encode(ids.stream, ids.request, out);
         })?;
         Ok(replies.iter().map(json_in).collect())
     }
 
     fn ask(&mut self, request: Request<'_>) -> Checked<Arrival> {
-        let mut replies = self.exchange(1, &mut |_, ids, out| request.encode(ids.0, ids.1, out))?;
+        let mut replies =
+            self.exchange(1, &mut |_, ids, out| request.encode(ids.stream, ids.request, out))?;
         Ok(replies.swap_remove(0))
     }
 
@@ -514,7 +519,7 @@ impl Drain<'_> {
 }
 
 /// Appends the request with this index, stream and number.
-type Write<'a> = dyn FnMut(usize, (u32, u32), &mut Vec<u8>) + 'a;
+type Write<'a> = dyn FnMut(usize, Tag, &mut Vec<u8>) + 'a;
 
 fn json_in(arrival: &Arrival) -> Value {
     match arrival.reply() {

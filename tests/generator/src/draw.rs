@@ -9,6 +9,7 @@ mod workflows;
 use std::collections::VecDeque;
 
 use ringway_checker::chance::Chance;
+use ringway_protocol::Tag;
 use ringway_protocol::greeting::Greet;
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::options::PoolKind;
@@ -34,7 +35,7 @@ pub(crate) struct Draw<'a> {
     known: &'a mut Known,
     chance: &'a mut Chance,
     wall_ms: u64,
-    ids: (u32, u32),
+    ids: Tag,
     out: &'a mut Vec<u8>,
     /// The queue that the request is about.
     queue: Target,
@@ -46,7 +47,7 @@ impl<'a> Draw<'a> {
         known: &'a mut Known,
         chance: &'a mut Chance,
         wall_ms: u64,
-        ids: (u32, u32),
+        ids: Tag,
         out: &'a mut Vec<u8>,
     ) -> Self {
         let queue = Target { name: "", id: QueueId(0) };
@@ -95,7 +96,7 @@ impl<'a> Draw<'a> {
     }
 
     fn send(&mut self, request: Request<'_>) {
-        request.encode(self.ids.0, self.ids.1, self.out);
+        request.encode(self.ids.stream, self.ids.request, self.out);
     }
 
     fn frame(&mut self, kind: Kind) {
@@ -162,7 +163,7 @@ impl<'a> Draw<'a> {
             }
             Kind::Report => Request::Report { queue, json: r#"{"pool":"p","workers":1}"# },
             Kind::Ping if self.chance.once_in(2) => {
-                let earlier = Vec::from_iter(self.ids.1.saturating_sub(8)..self.ids.1);
+                let earlier = Vec::from_iter(self.ids.request.saturating_sub(8)..self.ids.request);
                 return encode_withdrawal(&earlier, self.ids, self.out);
             }
             // The client closes its connection in place of a goodbye.
@@ -462,7 +463,7 @@ mod tests {
         {
             let (chance, known) = (&mut Chance::new(seed), &mut Known::default());
             let (plan, mut out) = (Plan::draw(Scale::Small, chance), Vec::new());
-            let mut draw = Draw::new(&plan, known, chance, 1 << 40, (0, 9), &mut out);
+            let mut draw = Draw::new(&plan, known, chance, 1 << 40, Tag::new(0, 9), &mut out);
             draw.queue = Target { name: "a", id: QueueId::new(1, 0, 1) };
             draw.write(operation);
             let frame = first_frame(&out);

@@ -139,10 +139,14 @@ impl Generator {
             let start = out.len();
             let sent = Draw::new(plan, known, chance, wall_ms, ids, out).request(operation);
             if *is_traced {
-                eprintln!("{wall_ms} {number}/{} asks {}", ids.1, draw::describe(&out[start..]));
+                eprintln!(
+                    "{wall_ms} {number}/{} asks {}",
+                    ids.request,
+                    draw::describe(&out[start..])
+                );
             }
-            user.sent.insert(ids.1, sent);
-            *last = Some((number, ids.1));
+            user.sent.insert(ids.request, sent);
+            *last = Some((number, ids.request));
         });
     }
 

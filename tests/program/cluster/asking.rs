@@ -43,7 +43,7 @@ fn the_response_of_another_server_gives_one_short_line() {
         (response("307 Temporary Redirect", ""), "307 Temporary Redirect; --address"),
         (response("200 OK", "{}"), "200 OK {}"),
         (response("500 No", &"\x1b[2Jx".repeat(20_000)), "500 Internal Server Error \\u{1b}[2J"),
-        (response("200 OK", &"x".repeat(2 << 20)), "limit exceeded"),
+        (response("200 OK", &"x".repeat(17 << 20)), "limit exceeded"),
         ("-ERR unknown command\r\n".to_owned(), "invalid HTTP"),
         (String::new(), "connection closed"),
     ] {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use ringway_checker::chance::Chance;
+use ringway_protocol::Tag;
 use ringway_protocol::record::{self, ID, TENANT};
 use ringway_protocol::reply::Delivery;
 use ringway_protocol::request::{
@@ -309,7 +310,7 @@ impl<'a> Shop<'a> {
         }
         if jobs.is_empty() {
             let all = [Range { first: 0, count: delivery.count() }];
-            encode_settle(Kind::Ack, (queue, lease), &all, (0, 0), &mut requests);
+            encode_settle(Kind::Ack, (queue, lease), &all, Tag::new(0, 0), &mut requests);
         }
         let mut has_room = true;
         for (index, answer) in self.link.exchange(&requests, jobs.len().max(1))?.iter().enumerate()

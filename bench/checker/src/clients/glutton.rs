@@ -62,7 +62,7 @@ impl Glutton {
             self.asked += 1;
             let body = parcel::payload(self.asked as u64, ECHO_BYTES);
             peer.ask(Asked::Echo(body.clone()), Ask::Other, 0, outside, |name, out| {
-                Request::Echo(&body).encode(name.0, name.1, out);
+                Request::Echo(&body).encode(name.stream, name.request, out);
             });
         }
         let before = peer.unwritten();

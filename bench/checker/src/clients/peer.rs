@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use ringway_protocol::Tag;
 use ringway_protocol::greeting::{Greet, stream_for};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::request::{Browse, WITHDRAWN_MAX, encode_withdrawal};
@@ -56,7 +57,7 @@ impl Server<'_, '_> {
     /// Makes a request on a stream and records it.
     pub fn ask(&mut self, asked: Asked, ask: Ask, stream: u32, request: &Request<'_>) {
         self.peer.ask(asked, ask, stream, self.outside, |name, out| {
-            request.encode(name.0, name.1, out);
+            request.encode(name.stream, name.request, out);
         });
     }
 
@@ -215,11 +216,11 @@ impl Peer {
         ask: Ask,
         stream: u32,
         outside: &mut Outside<'_>,
-        write: impl FnOnce((u32, u32), &mut Vec<u8>),
+        write: impl FnOnce(Tag, &mut Vec<u8>),
     ) {
         self.next_request += 1;
         let name = (stream, self.next_request);
-        write(name, &mut self.outbox);
+        write(Tag::new(stream, self.next_request), &mut self.outbox);
         self.outstanding.insert(name, asked);
         let at_ns = outside.network.now_ns();
         let moment = Moment { at_ns, connection: self.name, name };

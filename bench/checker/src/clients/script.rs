@@ -1,5 +1,6 @@
 //! A client that follows a script with one request at a time, and deletes its queues at the end.
 
+use ringway_protocol::Tag;
 use ringway_protocol::request::Put;
 use ringway_protocol::{Attribute, Code, QueueId, Records, Reply, Request, record};
 
@@ -38,13 +39,13 @@ pub struct Turn<'a, 'o> {
 
 impl Turn<'_, '_> {
     /// Sends the frame that `write` appends.
-    pub fn send(&mut self, write: impl FnOnce((u32, u32), &mut Vec<u8>)) {
+    pub fn send(&mut self, write: impl FnOnce(Tag, &mut Vec<u8>)) {
         self.peer.ask(Asked::Other, Ask::Unjudged, 0, self.outside, write);
     }
 
     /// Sends a request.
     pub fn ask(&mut self, request: Request<'_>) {
-        self.send(|name, out| request.encode(name.0, name.1, out));
+        self.send(|name, out| request.encode(name.stream, name.request, out));
     }
 
     /// Puts one message.

@@ -149,7 +149,9 @@ impl Sweeper {
             Next::Stat => (Asked::Stat(queue.0), Ask::Other, Request::Stat { queue: Some(queue) }),
             Next::Take => self.take(queue),
         };
-        peer.ask(asked, ask, 0, outside, |name, out| request.encode(name.0, name.1, out));
+        peer.ask(asked, ask, 0, outside, |name, out| {
+            request.encode(name.stream, name.request, out)
+        });
     }
 
     fn resume_group(&self, queue: QueueId) -> (Asked, Ask, Request<'_>) {

@@ -1,6 +1,7 @@
 //! Ringway's native protocol, for the load that drives all systems.
 
 use ringway_measure::runner::figure::Failure;
+use ringway_protocol::Tag;
 use ringway_protocol::greeting::Greet;
 use ringway_protocol::reply::{Delivery, Receipt, Settlement};
 use ringway_protocol::request::{Range, Take, encode_settle, put_prefix};
@@ -85,7 +86,7 @@ impl<const LEASES: bool> Peer for Ringway<LEASES> {
         for of_lease in ids.chunk_by(|one, next| one.0 == next.0).filter(|_| LEASES) {
             let (lease, first) = of_lease[0];
             let range = Range { first: first as u32, count: of_lease.len() as u32 };
-            encode_settle(Kind::Ack, (self.queue, LeaseId(lease)), &[range], (0, 1), out);
+            encode_settle(Kind::Ack, (self.queue, LeaseId(lease)), &[range], Tag::new(0, 1), out);
         }
     }
 

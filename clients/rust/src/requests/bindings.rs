@@ -74,7 +74,7 @@ client_methods! {
     ///
     /// [`Client::list`]: crate::Client::list
     fn absence(&self) -> Result<Option<String>, Error> {
-        if self.bootstrap(Some(self.deadline().at)).await?.shared().server.welcome.hosts.is_empty() {
+        if self.welcome().await?.hosts.is_empty() {
             return Ok(None);
         }
         match self.call(&Request::Bindings { cursor: 0, limit: 1 }, |_| Some(())).await {

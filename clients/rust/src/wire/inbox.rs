@@ -211,6 +211,7 @@ impl Inbox {
 mod tests {
     use super::*;
     use crate::wire::place::Payload;
+    use ringway_protocol::Tag;
     use ringway_protocol::frame::Kind;
     use ringway_protocol::reply;
 
@@ -280,7 +281,7 @@ mod tests {
         let mut inbox = Inbox::default();
         let mut replies = Vec::new();
         for number in 0..64 {
-            reply::put(&mut replies, (0, number), 1, 1, ringway_protocol::Level::Memory);
+            reply::put(&mut replies, Tag::new(0, number), 1, 1, ringway_protocol::Level::Memory);
         }
         let mut capacity = None;
         for round in 0..100 {

@@ -3,6 +3,7 @@
 //! An [`Outbox`] does not know the socket, and keeps its memory, so that a busy connection does not
 //! allocate.
 
+use ringway_protocol::Tag;
 use ringway_protocol::copy;
 use ringway_protocol::frame::{self, HEADER_BYTES, Header, Kind};
 use ringway_protocol::request::{self, Producer, Put, Range, Request};
@@ -84,12 +85,24 @@ impl Outbox {
     /// Appends an acknowledgement of some ranges of a lease's messages.
     #[inline]
     pub fn ack(&mut self, queue: QueueId, lease: LeaseId, ranges: &[Range], number: u32) {
-        request::encode_settle(Kind::Ack, (queue, lease), ranges, (0, number), &mut self.bytes);
+        request::encode_settle(
+            Kind::Ack,
+            (queue, lease),
+            ranges,
+            Tag::new(0, number),
+            &mut self.bytes,
+        );
     }
 
     /// Appends a request that returns ranges of a lease's messages after the queue's back-off.
     pub fn nack(&mut self, queue: QueueId, lease: LeaseId, ranges: &[Range], number: u32) {
-        request::encode_settle(Kind::Nack, (queue, lease), ranges, (0, number), &mut self.bytes);
+        request::encode_settle(
+            Kind::Nack,
+            (queue, lease),
+            ranges,
+            Tag::new(0, number),
+            &mut self.bytes,
+        );
     }
 
     /// Appends a request that returns ranges of a lease's messages after `delay_ms` milliseconds,
@@ -101,12 +114,18 @@ impl Outbox {
         delay_ms: u32,
         number: u32,
     ) {
-        request::encode_nack((queue, lease), ranges, delay_ms, (0, number), &mut self.bytes);
+        request::encode_nack(
+            (queue, lease),
+            ranges,
+            delay_ms,
+            Tag::new(0, number),
+            &mut self.bytes,
+        );
     }
 
     /// Appends a request that ends the wait of an earlier one.
     pub(crate) fn withdraw(&mut self, earlier: u32, number: u32) {
-        request::encode_withdrawal(&[earlier], (0, number), &mut self.bytes);
+        request::encode_withdrawal(&[earlier], Tag::new(0, number), &mut self.bytes);
     }
 
     /// Appends a put with a producer's id and sequence.
@@ -117,7 +136,7 @@ impl Outbox {
 
     /// Appends the removal of messages by their sequences, 1 to 1,024.
     pub fn remove(&mut self, queue: QueueId, sequences: &[u64], number: u32) {
-        request::encode_remove(queue, sequences, (0, number), &mut self.bytes);
+        request::encode_remove(queue, sequences, Tag::new(0, number), &mut self.bytes);
     }
 
     /// Appends an acknowledgement together with a put to `queue`.
@@ -130,7 +149,7 @@ impl Outbox {
         number: u32,
     ) {
         let put = Put { queue, producer, records: records(batch) };
-        request::encode_transfer(lease, ranges, &put, (0, number), &mut self.bytes);
+        request::encode_transfer(lease, ranges, &put, Tag::new(0, number), &mut self.bytes);
     }
 
     /// The bytes that were not sent yet.

@@ -10,6 +10,7 @@ use ringway_client::{
     Reply, Request, TakeOptions,
 };
 use ringway_protocol::Rejection;
+use ringway_protocol::Tag;
 use ringway_protocol::frame::{self, HEADER_BYTES, Header, Kind};
 use ringway_protocol::greeting::{VERSION, Welcome};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
@@ -60,7 +61,8 @@ fn a_listing_is_read_to_its_last_page() {
     for number in 0..7 {
         client.declare(&format!("q{number}"), None).unwrap();
     }
-    let names: Vec<String> = client.list("").unwrap().into_iter().map(|entry| entry.name).collect();
+    let mut names = Vec::from_iter(client.list("").unwrap().into_iter().map(|entry| entry.name));
+    names.sort();
     assert_eq!(names, ["q0", "q1", "q2", "q3", "q4", "q5", "q6"]);
 }
 
@@ -75,7 +77,8 @@ fn a_refusal_is_an_answer_and_the_connection_lives() {
     let small =
         QueueOptions { messages_max: 1, full_policy: FullPolicy::Reject, ..Default::default() };
     let queue = client.declare("small", Some(small)).unwrap();
-    let full = client.put(queue, &["a", "b"]).unwrap_err();
+    client.put(queue, &["a"]).unwrap();
+    let full = client.put(queue, &["b"]).unwrap_err();
     assert!(matches!(full, Error::Refused { code: Code::QueueFull, .. }));
     let conflict = client.declare("small", Some(QueueOptions::default())).unwrap_err();
     assert!(matches!(conflict, Error::Refused { code: Code::Conflict, .. }));
@@ -179,7 +182,7 @@ fn next_request(stream: &mut TcpStream) -> Header {
 
 fn open_reply(header: Header) -> Vec<u8> {
     let mut out = Vec::new();
-    reply::number(&mut out, Kind::Open, (0, header.request), 1 << 32);
+    reply::number(&mut out, Kind::Open, Tag::new(0, header.request), 1 << 32);
     out
 }
 
@@ -215,7 +218,7 @@ fn a_put_may_be_held_longer_than_a_reply_may_take() {
         std::thread::sleep(Duration::from_millis(300));
         let mut out = Vec::new();
         let full = Rejection::new(Code::QueueFull, "the queue is full");
-        reply::refused(&mut out, Kind::Put, (header.stream, header.request), full);
+        reply::refused(&mut out, Kind::Put, header.tag(), full);
         stream.write_all(&out).unwrap();
     };
     let options = Options { reply_timeout: Duration::from_millis(200), ..Default::default() };
@@ -233,7 +236,7 @@ fn each_end_of_a_connection_has_its_own_error() {
     let error = purge_at(|stream, _| {
         let mut out = Vec::new();
         let why = Rejection::new(Code::TooSlow, "a frame took more than 10 s");
-        reply::refused(&mut out, Kind::Goodbye, (0, 0), why);
+        reply::refused(&mut out, Kind::Goodbye, Tag::new(0, 0), why);
         stream.write_all(&out).unwrap();
     });
     assert!(matches!(error, Error::Goodbye { code: Code::TooSlow, .. }), "{error}");
@@ -258,7 +261,7 @@ fn a_refused_repeat_leaves_the_result_of_an_acknowledgement_unknown() {
         let (mut stream, mut header) = first_request(&listener);
         for is_last in [false, true] {
             let (mut out, why) = (Vec::new(), Rejection::new(Code::Draining, "no majority"));
-            reply::refused(&mut out, Kind::Ack, (0, header.request), why);
+            reply::refused(&mut out, Kind::Ack, Tag::new(0, header.request), why);
             stream.write_all(&out).unwrap();
             if !is_last {
                 header = next_request(&mut stream);
@@ -275,7 +278,7 @@ fn a_refused_repeat_leaves_the_result_of_an_acknowledgement_unknown() {
 
 fn purge_reply(header: Header) -> Vec<u8> {
     let mut out = Vec::new();
-    reply::number(&mut out, Kind::Purge, (0, header.request), 7);
+    reply::number(&mut out, Kind::Purge, Tag::new(0, header.request), 7);
     out
 }
 
@@ -286,7 +289,7 @@ fn a_late_reply_is_dropped() {
         let next = next_request(stream);
         stream.write_all(&purge_reply(header)).unwrap();
         let mut out = Vec::new();
-        reply::number(&mut out, Kind::Purge, (0, next.request), 8);
+        reply::number(&mut out, Kind::Purge, Tag::new(0, next.request), 8);
         stream.write_all(&out).unwrap();
         let _ = stream.read(&mut [0]);
     };

@@ -4,6 +4,7 @@ use std::hint::black_box;
 
 use allocation_counter::{AllocationInfo, measure};
 use proptest::prelude::*;
+use ringway_protocol::Tag;
 use ringway_protocol::frame::{self, Frame, Header, REPLY, Split};
 use ringway_protocol::greeting::Welcome;
 use ringway_protocol::reply::{self, PutOutcome, PutRun, Receipt, Run, Settlement};
@@ -40,7 +41,7 @@ fn hot_requests_decode_without_allocating() {
     let mut stream = batch(256);
     for kind in [Kind::Ack, Kind::Nack] {
         let ranges = [Range { first: 0, count: 200 }, Range { first: 210, count: 46 }];
-        encode_settle(kind, ids, &ranges, (0, 2), &mut stream);
+        encode_settle(kind, ids, &ranges, Tag::new(0, 2), &mut stream);
     }
     let mut messages = 0;
     let info = measure(|| {
@@ -64,16 +65,16 @@ fn hot_replies_are_written_and_read_without_allocating() {
     let run = Run { first_sequence: 9, count: 1, deliveries: 1 };
     let mut out = Vec::with_capacity(4096);
     let info = measure(|| {
-        reply::put(&mut out, (0, 1), 5, 256, Level::Memory);
-        reply::settled(&mut out, Kind::Ack, (0, 2), Settlement::default(), &[]);
+        reply::put(&mut out, Tag::new(0, 1), 5, 256, Level::Memory);
+        reply::settled(&mut out, Kind::Ack, Tag::new(0, 2), Settlement::default(), &[]);
         frame::write(&mut out, Header::reply(Kind::Take, Code::Ok, 0, 3), |out| {
             reply::delivery_prefix(out, LeaseId::new(1, 0, 1), 5, (1, 0), [run].into_iter());
             record::write(out, &[], b"payload");
         });
         let runs = [PutRun { first_sequence: 7, count: 3, outcome: PutOutcome::Scheduled }];
         let runs = runs.map(PutRun::to_bytes);
-        reply::receipt(&mut out, (0, 4), &Receipt::of_runs(Level::Memory, &runs));
-        reply::groups(&mut out, (0, 5), (1, 2), |out| {
+        reply::receipt(&mut out, Tag::new(0, 4), &Receipt::of_runs(Level::Memory, &runs));
+        reply::groups(&mut out, Tag::new(0, 5), (1, 2), |out| {
             let flags = GroupFlags { paused: true, single_active: false };
             reply::group_entry(out, GroupId::DEFAULT, flags, "default", &[1, 2]);
         });

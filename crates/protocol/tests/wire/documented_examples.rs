@@ -7,6 +7,7 @@ mod written;
 
 use std::collections::BTreeMap;
 
+use ringway_protocol::Tag;
 use ringway_protocol::frame::{self, Header, REPLY, Split};
 use ringway_protocol::options::{self, BYTES_MAX_MIN, LEASE_MS_MAX, WAIT_MS_MAX};
 use ringway_protocol::reply::{GROUP_COLUMNS, PutOutcome, QUEUE_COLUMNS, SHARD_COLUMNS, Verdict};
@@ -53,7 +54,7 @@ fn each_example_is_what_the_decoder_reads() {
             Request::decode(frame).expect(name).encode(stream, id, &mut again);
         } else {
             let kind = Kind::from_number(kind & !REPLY).expect(name);
-            Reply::decode(frame).expect(name).encode(kind, (stream, id), &mut again);
+            Reply::decode(frame).expect(name).encode(kind, Tag::new(stream, id), &mut again);
         }
         assert_eq!(again, bytes, "{name}");
     }

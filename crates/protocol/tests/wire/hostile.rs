@@ -1,6 +1,7 @@
 //! No input panics, and nothing is accepted that would be written differently.
 
 use proptest::prelude::*;
+use ringway_protocol::Tag;
 use ringway_protocol::frame::{self, Frame, HEADER_BYTES, Header, REPLY, Split};
 use ringway_protocol::greeting::{Greet, Welcome};
 use ringway_protocol::{
@@ -32,7 +33,7 @@ fn decode_every_way(bytes: &[u8]) {
     written.clear();
     if let Ok(reply) = Reply::decode(frame) {
         let kind = Kind::from_number(frame.header.kind & !REPLY).expect("its reply was accepted");
-        reply.encode(kind, (stream, id), &mut written);
+        reply.encode(kind, Tag::new(stream, id), &mut written);
         assert_eq!(written, read, "{reply:?}");
     }
     walk(frame);

@@ -2,6 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use ringway_protocol::Tag;
 use ringway_protocol::frame::{self, Header};
 use ringway_protocol::reply::{self, PutOutcome, PutRun, RangeVerdict, Receipt};
 use ringway_protocol::request::{
@@ -38,7 +39,7 @@ proptest! {
     }
 
     #[test]
-    fn requests(request in values::requests(), (stream, id) in values::ids()) {
+    fn requests(request in values::requests(), Tag { stream, request: id } in values::ids()) {
         let mut out = vec![0xaa; 3];
         request.encode(stream, id, &mut out);
         prop_assert_eq!(&out[..3], [0xaa; 3], "what was there before stays");
@@ -54,7 +55,7 @@ proptest! {
         let reply = Reply::decode(frame).expect("a written reply is valid");
         let kind = Kind::from_number(frame.header.kind & !frame::REPLY).expect("a known kind");
         let mut again = Vec::new();
-        reply.encode(kind, (frame.header.stream, frame.header.request), &mut again);
+        reply.encode(kind, frame.header.tag(), &mut again);
         prop_assert_eq!(again, bytes);
     }
 
@@ -64,7 +65,7 @@ proptest! {
     ) {
         for kind in [Kind::Ack, Kind::Nack] {
             let mut out = Vec::new();
-            encode_settle(kind, (queue, lease), &ranges, (1, 2), &mut out);
+            encode_settle(kind, (queue, lease), &ranges, Tag::new(1, 2), &mut out);
             let settle = match Request::decode(only_frame(&out)) {
                 Ok(Request::Ack(settle)) if kind == Kind::Ack => settle,
                 Ok(Request::Nack(settle)) if kind == Kind::Nack => settle,
@@ -82,7 +83,7 @@ proptest! {
         lease in (values::queues(), values::leases()), ranges in values::ranges(), delay_ms: u32,
     ) {
         let mut out = Vec::new();
-        encode_nack(lease, &ranges, delay_ms, (1, 2), &mut out);
+        encode_nack(lease, &ranges, delay_ms, Tag::new(1, 2), &mut out);
         let Ok(Request::Nack(settle)) = Request::decode(only_frame(&out)) else {
             panic!("a written nack is one");
         };
@@ -97,7 +98,7 @@ proptest! {
         put in further::puts(),
     ) {
         let mut out = Vec::new();
-        encode_transfer(lease, &ranges, &put, (1, 2), &mut out);
+        encode_transfer(lease, &ranges, &put, Tag::new(1, 2), &mut out);
         let Ok(Request::Transfer(transfer)) = Request::decode(only_frame(&out)) else {
             panic!("a written transfer is one");
         };
@@ -109,7 +110,7 @@ proptest! {
     #[test]
     fn removals(queue in values::queues(), sequences in vec(any::<u64>(), 1..1025)) {
         let mut out = Vec::new();
-        encode_remove(queue, &sequences, (1, 2), &mut out);
+        encode_remove(queue, &sequences, Tag::new(1, 2), &mut out);
         let Ok(Request::Remove { queue: read, sequences: named }) =
             Request::decode(only_frame(&out))
         else {
@@ -137,9 +138,9 @@ proptest! {
     #[test]
     fn receipts_of_one_stretch(first: u64, count: u32, level in further::levels()) {
         let (mut short, mut long) = (Vec::new(), Vec::new());
-        reply::put(&mut short, (1, 2), first, count, level);
+        reply::put(&mut short, Tag::new(1, 2), first, count, level);
         let receipt = Receipt::plain(first, count, level, false);
-        reply::receipt(&mut long, (1, 2), &receipt);
+        reply::receipt(&mut long, Tag::new(1, 2), &receipt);
         prop_assert_eq!(&short, &long, "the hot writer writes what the other one does");
         let whole = PutRun { first_sequence: first, count, outcome: PutOutcome::Stored };
         prop_assert_eq!(receipt.runs().collect::<Vec<_>>(), [whole]);
@@ -268,7 +269,7 @@ proptest! {
 fn hot_replies_fit_the_room_that_they_announce() {
     let mut out = Vec::with_capacity(64);
     let start = out.as_ptr();
-    reply::put(&mut out, (1, 2), 3, 4, Level::Memory);
-    reply::settled(&mut out, Kind::Ack, (1, 2), Default::default(), &[]);
+    reply::put(&mut out, Tag::new(1, 2), 3, 4, Level::Memory);
+    reply::settled(&mut out, Kind::Ack, Tag::new(1, 2), Default::default(), &[]);
     assert_eq!((out.len(), out.capacity(), out.as_ptr()), (64, 64, start));
 }

@@ -4,6 +4,7 @@ pub mod further;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use ringway_protocol::Tag;
 use ringway_protocol::frame::{self, Frame, HEADER_BYTES, Header, Split};
 use ringway_protocol::greeting::{Greet, Welcome};
 use ringway_protocol::reply::{self, ListEntry, RangeVerdict, Run, Settlement, Verdict};
@@ -14,8 +15,8 @@ use ringway_protocol::{
 };
 
 /// A stream and a request, as replies carry them back.
-pub fn ids() -> impl Strategy<Value = (u32, u32)> {
-    any::<(u32, u32)>()
+pub fn ids() -> impl Strategy<Value = Tag> {
+    any::<(u32, u32)>().prop_map(|(stream, request)| Tag::new(stream, request))
 }
 
 pub fn queues() -> impl Strategy<Value = QueueId> {
@@ -182,8 +183,8 @@ fn settles(kind: Kind) -> impl Strategy<Value = Request<'static>> {
     (queues(), leases(), ranges(), any::<u32>()).prop_map(move |(queue, lease, ranges, delay)| {
         let mut out = Vec::new();
         match kind {
-            Kind::Nack => encode_nack((queue, lease), &ranges, delay, (0, 0), &mut out),
-            _ => encode_settle(kind, (queue, lease), &ranges, (0, 0), &mut out),
+            Kind::Nack => encode_nack((queue, lease), &ranges, delay, Tag::new(0, 0), &mut out),
+            _ => encode_settle(kind, (queue, lease), &ranges, Tag::new(0, 0), &mut out),
         }
         Request::decode(only_frame(out.leak())).expect("a written acknowledgement is valid")
     })
@@ -262,18 +263,22 @@ pub fn deliveries() -> impl Strategy<Value = (Vec<u8>, LeaseStated, Vec<Run>, Ve
             let lease = if count == 0 { LeaseId::NONE } else { lease };
             let runs = runs_of(count, &seeds);
             let mut out = Vec::new();
-            frame::write(&mut out, Header::reply(Kind::Take, Code::Ok, ids.0, ids.1), |out| {
-                reply::delivery_prefix(
-                    out,
-                    lease,
-                    lease_ms,
-                    (count, dropped),
-                    runs.iter().copied(),
-                );
-                if let Some((_, records)) = &batch {
-                    out.extend_from_slice(records.as_bytes());
-                }
-            });
+            frame::write(
+                &mut out,
+                Header::reply(Kind::Take, Code::Ok, ids.stream, ids.request),
+                |out| {
+                    reply::delivery_prefix(
+                        out,
+                        lease,
+                        lease_ms,
+                        (count, dropped),
+                        runs.iter().copied(),
+                    );
+                    if let Some((_, records)) = &batch {
+                        out.extend_from_slice(records.as_bytes());
+                    }
+                },
+            );
             (
                 out,
                 (lease, lease_ms, dropped),
@@ -338,7 +343,7 @@ fn plain_replies() -> impl Strategy<Value = (Kind, Reply<'static>)> {
 }
 
 pub fn request_frames() -> impl Strategy<Value = Vec<u8>> {
-    (requests(), ids()).prop_map(|(request, (stream, id))| {
+    (requests(), ids()).prop_map(|(request, Tag { stream, request: id })| {
         let mut out = Vec::new();
         request.encode(stream, id, &mut out);
         out
@@ -360,9 +365,13 @@ pub fn reply_frames() -> impl Strategy<Value = Vec<u8>> {
         });
     let figures = (tables(), ids()).prop_map(|((columns, rows), ids)| {
         let mut out = Vec::new();
-        frame::write(&mut out, Header::reply(Kind::Stat, Code::Ok, ids.0, ids.1), |out| {
-            reply::figures(out, columns, rows.into_iter());
-        });
+        frame::write(
+            &mut out,
+            Header::reply(Kind::Stat, Code::Ok, ids.stream, ids.request),
+            |out| {
+                reply::figures(out, columns, rows.into_iter());
+            },
+        );
         out
     });
     let delivery = deliveries().prop_map(|(frame, ..)| frame);

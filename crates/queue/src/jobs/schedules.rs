@@ -94,7 +94,7 @@ fn record_of(rule: &FullRule, id: &str, queue: &Queue) -> Result<Vec<u8>, Refuse
         // A run that is put again may have had another rule.
         Some(Attribute::Header { name: record::KEEP_EARLIER, value: b"1" }),
         tenant.map(|value| Attribute::Header { name: TENANT, value }),
-        // An earlier version, which may lead the cluster later, takes the id from the key.
+        // 0.2.0, which may lead the cluster during an upgrade, takes the id from the key.
         is_workflow.then_some(Attribute::Key(id.as_bytes())),
         called.as_ref().map(|task| Attribute::Header { name: TASK, value: task.as_bytes() }),
         priority.or_else(usual).filter(|it| *it > 0).map(Attribute::Priority),

@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 
-/// The first storage format with the contents of remembered messages, and with the change `Consumed`.
+/// The first storage format with the contents of remembered messages, and the change `Consumed`.
 pub const CONTENTS_FORMAT: u16 = 14;
 
 /// A result or error of up to so many bytes is short.

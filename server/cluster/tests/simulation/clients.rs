@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringway_checker::chance::Chance;
 use ringway_cluster::wire::LayoutId;
+use ringway_protocol::Tag;
 use ringway_protocol::request::{Producer, Put, Range, Take, encode_settle};
 use ringway_protocol::{
     Attribute, GroupId, Kind, LeaseId, QueueId, QueueOptions, Records, Request, Split, frame,
@@ -205,7 +206,13 @@ fn take(store: &mut Store, queue: QueueId, layout: LayoutId, now: Now) -> Option
 
 fn acknowledge(store: &mut Store, queue: QueueId, lease: LeaseId, now: Now) -> bool {
     let mut bytes = Vec::new();
-    encode_settle(Kind::Ack, (queue, lease), &[Range { first: 0, count: 1 }], (0, 0), &mut bytes);
+    encode_settle(
+        Kind::Ack,
+        (queue, lease),
+        &[Range { first: 0, count: 1 }],
+        Tag::new(0, 0),
+        &mut bytes,
+    );
     let Ok(Split::Frame(frame)) = frame::split(&bytes, bytes.len()) else { panic!("no frame") };
     let Ok(Request::Ack(settle)) = Request::decode(frame) else { panic!("no acknowledgement") };
     store.ack(&settle, now, &mut Vec::new()).is_ok_and(|it| it.settled == 1)

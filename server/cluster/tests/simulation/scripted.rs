@@ -15,6 +15,7 @@ use ringway_gateway::cluster::Request;
 use ringway_proto::{LeaveClusterRequest, MoveLeaderRequest};
 use ringway_shards::storage::archive::Archive;
 use ringway_shards::storage::folder::Folder;
+use ringway_shards::storage::format::NEWEST_VERSION;
 use ringway_shards::storage::inspect::Snapshot;
 use ringway_shards::storage::replicated::MEMBERS;
 
@@ -168,13 +169,14 @@ fn a_checkpoint_ends_later_entries_of_an_earlier_leader() {
         zone: String::new(),
         shards: 1,
         piece_bytes: 1,
-        format: 0,
+        format: NEWEST_VERSION.into(),
         run: 1,
     };
     let mut node = Coordinator::open(config).expect("it is empty");
     // Returns the index of the checkpoint, and the number of entries after it.
     let mut receive = |from, body| {
-        node.receive(Envelope { cluster: 1, from, to: 7, body, ..Envelope::default() });
+        let format = NEWEST_VERSION.into();
+        node.receive(Envelope { cluster: 1, from, to: 7, body, format, ..Envelope::default() });
         while let Some(jobs) = Some(node.advance(Waker::noop()).0.jobs).filter(|it| !it.is_empty())
         {
             let done = jobs.into_iter().filter_map(|job| worker.run(job).expect("the disk works"));

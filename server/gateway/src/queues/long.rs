@@ -4,6 +4,7 @@
 use super::{Message, Queues, Refused};
 use bytes::Bytes;
 use ringway_proto::LongPayload;
+use ringway_protocol::Tag;
 use ringway_protocol::limits::{CHUNK_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringway_protocol::request::{Download, Upload};
 use ringway_protocol::{Attribute, BlobId, QueueId, Reply, Request};
@@ -103,7 +104,7 @@ impl Uploading {
         let bytes = pieces.iter().map(Bytes::len).sum();
         let chunk = Upload { queue, blob, offset, total, bytes: &[] };
         let begin = |out: &mut Vec<u8>, number| {
-            chunk.begin(bytes, (0, number), out);
+            chunk.begin(bytes, Tag::new(0, number), out);
             Ok::<_, Refused>(())
         };
         self.under_way.push_back(self.session.ask_with(QueueId(0), begin, pieces)?);

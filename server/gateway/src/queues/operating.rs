@@ -2,6 +2,7 @@
 
 use super::{Queues, Refused};
 use ringway_operator::{Administered, Server};
+use ringway_protocol::Tag;
 use ringway_protocol::request::encode_remove;
 use ringway_protocol::{Code, QueueId, Reply, Request};
 use ringway_requests::definition::Patch;
@@ -40,7 +41,8 @@ impl Administered for Queues {
     }
 
     async fn remove_all(&self, queue: QueueId, sequences: &[u64]) -> Result<u32, Refused> {
-        let write = |out: &mut Vec<u8>, number| encode_remove(queue, sequences, (0, number), out);
+        let write =
+            |out: &mut Vec<u8>, number| encode_remove(queue, sequences, Tag::new(0, number), out);
         self.ask_with(write, read!(Reply::Removal(removal) => removal.removed)).await
     }
 

@@ -2,6 +2,7 @@
 
 use super::{Queues, Refused, Taken};
 use crate::leases::Named;
+use ringway_protocol::Tag;
 use ringway_protocol::reply::Settlement;
 use ringway_protocol::request::{Range, encode_nack, encode_settle};
 use ringway_protocol::{Code, Kind, LeaseId, QueueId, Reply, Request};
@@ -28,8 +29,8 @@ impl Queues {
         nack_after_ms: Option<u32>,
     ) -> Result<Settlement, Refused> {
         let settle = |out: &mut Vec<u8>, number| match nack_after_ms {
-            None => encode_settle(Kind::Ack, lease, ranges, (0, number), out),
-            Some(delay_ms) => encode_nack(lease, ranges, delay_ms, (0, number), out),
+            None => encode_settle(Kind::Ack, lease, ranges, Tag::new(0, number), out),
+            Some(delay_ms) => encode_nack(lease, ranges, delay_ms, Tag::new(0, number), out),
         };
         self.ask_with(settle, read!(Reply::Settled(settlement, _) => settlement)).await
     }

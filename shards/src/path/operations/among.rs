@@ -50,6 +50,7 @@ use crate::path::perform::{Asker, Performed, Performer};
 use crate::queue::{Allowance, Demand, Return, Store};
 use crate::storage::replicated::add_section;
 use crate::world::Outgoing;
+use ringway_protocol::Tag;
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::options::OPTIONS_BYTES;
 use ringway_protocol::record;
@@ -113,7 +114,7 @@ pub const KEYED: u8 = 0x6e;
 pub const DEPARTURES: u8 = 0x6d;
 
 /// Appends the frame in which a part reports its demand.
-pub(crate) fn write_demand(out: &mut Vec<u8>, (stream, request): (u32, u32), demand: Demand) {
+pub(crate) fn write_demand(out: &mut Vec<u8>, Tag { stream, request }: Tag, demand: Demand) {
     let Demand { grants, messages, bytes, waiting, asks, unallowed } = demand;
     let fields = [grants, messages, bytes, waiting, asks.into(), unallowed];
     frame::write(out, Header::reply(Kind::Credit, Code::Ok, stream, request), |out| {
@@ -336,7 +337,7 @@ pub fn perform(
             answer(out, frame.header, |_| ());
         }),
         SCATTER => store_scattered(performer, asker, frame.body).map(|published| {
-            let ids = (asker.origin.stream, asker.origin.request);
+            let ids = Tag::new(asker.origin.stream, asker.origin.request);
             reply::published(&mut out.bytes, ids, published);
         }),
         EACH | EACH_ONCE => put_each(performer, asker, frame).map(|stored| {

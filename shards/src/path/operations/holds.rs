@@ -154,6 +154,7 @@ pub fn transfer_queues(body: &[u8]) -> (Option<QueueId>, Option<QueueId>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringway_protocol::Tag;
     use ringway_protocol::request::{Move, Publish, Put, Range, encode_transfer};
     use ringway_protocol::{GroupId, HEADER_BYTES, Header, LeaseId, Records, Request, record};
 
@@ -178,7 +179,7 @@ mod tests {
         record::write(&mut records, &[], b"result");
         let put = Put::new(to, Records::parse(&records, 1).expect("a record"));
         let range = [Range { first: 0, count: 1 }];
-        encode_transfer((from, LeaseId::new(1, 0, 0)), &range, &put, (0, 1), &mut bytes);
+        encode_transfer((from, LeaseId::new(1, 0, 0)), &range, &put, Tag::new(0, 1), &mut bytes);
         bytes
     }
 

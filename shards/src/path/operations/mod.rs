@@ -30,6 +30,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
 
+use ringway_protocol::Tag;
 use ringway_protocol::request::Credit;
 use ringway_protocol::{Code, Frame, Header, Kind, QueueId, Rejection, SubscriptionId, frame};
 
@@ -139,7 +140,7 @@ impl Refusal {
     }
 
     /// Appends the refusal as the reply to a request of this kind.
-    fn write(&self, out: &mut Vec<u8>, kind: Kind, (stream, request): (u32, u32)) {
+    fn write(&self, out: &mut Vec<u8>, kind: Kind, Tag { stream, request }: Tag) {
         let header = Header { code: self.code, ..Header::reply(kind, Code::Ok, stream, request) };
         frame::write(out, header, |out| out.extend_from_slice(&self.sentence));
     }

@@ -1,5 +1,6 @@
 //! Passes postings to the queues of other shards, and the questions of workflows about their steps.
 
+use ringway_protocol::Tag;
 use ringway_protocol::bytes::{Append, Reader};
 use ringway_protocol::limits::CHUNK_BYTES_MAX;
 use ringway_protocol::request::Finish;
@@ -145,7 +146,7 @@ impl Runner<'_> {
                 }
             }
             operation.with(|runner| {
-                let (ids, mut reply) = ((origin.stream, origin.request), Vec::new());
+                let (ids, mut reply) = (Tag::new(origin.stream, origin.request), Vec::new());
                 let ended =
                     stored.and_then(|()| Ok(runner.performer.end_job(ending, ids, &mut reply)?));
                 match ended {

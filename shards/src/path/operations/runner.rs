@@ -8,6 +8,7 @@ use std::future::Future;
 use std::rc::Rc;
 use std::task::{Context, Waker};
 
+use ringway_protocol::Tag;
 use ringway_protocol::frame::{self, REPLY};
 use ringway_protocol::{
     BlobId, Code, Frame, HEADER_BYTES, Header, Kind, LeaseId, Permission, QueueId, QueueOptions,
@@ -397,7 +398,7 @@ impl<'a> Runner<'a> {
     /// Replies to the client's request. `write` appends one frame. If the reply delivers a lease,
     /// `queue` is its queue, to which the messages return if the connection is gone. Otherwise it
     /// is 0.
-    pub(super) fn reply(&mut self, queue: u64, write: impl FnOnce(&mut Vec<u8>, (u32, u32))) {
+    pub(super) fn reply(&mut self, queue: u64, write: impl FnOnce(&mut Vec<u8>, Tag)) {
         let call = self.call();
         let to = (call.origin, call.promise);
         self.reply_to(to, queue, write);
@@ -408,17 +409,17 @@ impl<'a> Runner<'a> {
         &mut self,
         (origin, (released, waits)): (Origin, (u32, bool)),
         queue: u64,
-        write: impl FnOnce(&mut Vec<u8>, (u32, u32)),
+        write: impl FnOnce(&mut Vec<u8>, Tag),
     ) {
         let Origin { shard, peer, stream, request, .. } = origin;
         let shard = shard as usize;
         if shard == self.here() {
             entry_prefix(&mut self.operations.home, peer, queue, released, waits);
-            write(&mut self.operations.home, (stream, request));
+            write(&mut self.operations.home, Tag { stream, request });
         } else {
             let mut batch = self.handoffs.begin_replies(shard);
             entry_prefix(&mut batch, peer, queue, released, waits);
-            write(&mut batch, (stream, request));
+            write(&mut batch, Tag { stream, request });
             self.handoffs.end_replies(shard, batch, self.performer.stores.journal().appended());
         }
     }
@@ -427,7 +428,7 @@ impl<'a> Runner<'a> {
     /// is its queue, otherwise 0.
     pub(super) fn pass_on(&mut self, queue: u64, reply: Frame<'_>) {
         let kind = self.call().kind as u8 | REPLY;
-        self.reply(queue, |out, (stream, request)| {
+        self.reply(queue, |out, Tag { stream, request }| {
             let header = Header { kind, stream, request, ..reply.header };
             out.extend_from_slice(&header.encode());
             out.extend_from_slice(reply.body);

@@ -1,6 +1,7 @@
 //! Tests cross-shard operations step by step: when they send which requests, and what happens to
 //! replies that arrive too late.
 
+use ringway_protocol::Tag;
 use ringway_protocol::reply::{self, Published, Settlement};
 use ringway_protocol::request::{self, Put, Range, Take, encode_transfer};
 use ringway_protocol::{
@@ -99,7 +100,7 @@ fn transfer(from: QueueId, to: QueueId) -> Vec<u8> {
     record::write(&mut records, &[], b"result");
     let put = Put::new(to, Records::parse(&records, 1).expect("a record"));
     let range = [Range { first: 0, count: 1 }];
-    encode_transfer((from, LeaseId::new(1, 1, 0)), &range, &put, (5, 6), &mut bytes);
+    encode_transfer((from, LeaseId::new(1, 1, 0)), &range, &put, Tag::new(5, 6), &mut bytes);
     bytes
 }
 
@@ -125,7 +126,7 @@ fn an_acknowledgement_waits_for_the_commit_of_the_put_on_its_own_shard() {
     assert_eq!(pair.operations.let_go, [(ORIGIN.peer, operation)], "later requests may follow it");
     let mut settled = Vec::new();
     let counts = Settlement { settled: 1, ..Settlement::default() };
-    reply::settled(&mut settled, Kind::Ack, (0, u32::MAX), counts, &[]);
+    reply::settled(&mut settled, Kind::Ack, Tag::new(0, u32::MAX), counts, &[]);
     pair.answer(operation, 0, &settled);
     assert!(pair.operations.is_empty());
     let reply = pair.reply();
@@ -146,7 +147,7 @@ fn a_put_elsewhere_was_committed_there() {
     let Ok(Begun::UnderWay(operation, _)) = begun else { panic!("{begun:?}") };
     assert_eq!(pair.asked(), [(operation, PUT_NOW, 0)]);
     let mut stored = Vec::new();
-    reply::put(&mut stored, (0, 0), 7, 1, Level::Memory);
+    reply::put(&mut stored, Tag::new(0, 0), 7, 1, Level::Memory);
     pair.answer(operation, 0, &stored);
     let reply = pair.reply();
     let Ok(Reply::Transferred(counts, receipt)) = Reply::decode(frame(&reply)) else {
@@ -202,7 +203,7 @@ fn a_turn_stores_a_bounded_number_of_bytes_for_publishes() {
     assert!(begin_all(&mut pair, "here").is_empty(), "the other shard has not answered");
     let mut scattered = Vec::new();
     let published = Published { matched: 8, stored: 8, refused: 0, level: Level::Memory };
-    reply::published(&mut scattered, (0, 0), published);
+    reply::published(&mut scattered, Tag::new(0, 0), published);
     for operation in begun {
         pair.answer(operation, 0, &scattered);
     }

@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use ringway_protocol::Tag;
 use ringway_protocol::limits::REPORT_BYTES_MAX;
 use ringway_protocol::name::{DEAD_LETTER_SUFFIX, REPORTS, is_internal};
 use ringway_protocol::pattern::Pattern;
@@ -80,10 +81,10 @@ impl Performer {
                 self.list(asker, cursor, limit, prefix, out);
             }
             Request::Ping => {
-                frame::write(out, Header::reply(kind, Code::Ok, ids.0, ids.1), |_| ());
+                frame::write(out, Header::reply(kind, Code::Ok, ids.stream, ids.request), |_| ());
             }
             Request::Echo(body) => {
-                let mut header = Header::reply(kind, Code::Ok, ids.0, ids.1);
+                let mut header = Header::reply(kind, Code::Ok, ids.stream, ids.request);
                 header.length = body.len() as u32;
                 out.extend_from_slice(&header.encode());
                 copy::append(out, body);
@@ -150,7 +151,7 @@ impl Performer {
     /// Creates, changes or deletes a group.
     fn change_group(
         &mut self,
-        ids: (u32, u32),
+        ids: Tag,
         change: &ChangeGroup<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
@@ -174,7 +175,7 @@ impl Performer {
 
     fn list_groups(
         &mut self,
-        ids: (u32, u32),
+        ids: Tag,
         queue: QueueId,
         out: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
@@ -284,11 +285,11 @@ impl Performer {
 
     fn stat(
         &mut self,
-        ids: (u32, u32),
+        ids: Tag,
         queue: Option<QueueId>,
         out: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
-        let header = Header::reply(Kind::Stat, Code::Ok, ids.0, ids.1);
+        let header = Header::reply(Kind::Stat, Code::Ok, ids.stream, ids.request);
         let (columns, rows) = match queue {
             Some(queue) => {
                 (QUEUE_COLUMNS.len(), vec![self.stores.get(queue).stat(queue, self.now)?.to_vec()])
@@ -315,7 +316,7 @@ impl Performer {
     }
 
     /// Writes a page of the plane's bindings, which every shard knows.
-    fn list_bindings(&mut self, ids: (u32, u32), cursor: u64, limit: u32, out: &mut Vec<u8>) {
+    fn list_bindings(&mut self, ids: Tag, cursor: u64, limit: u32, out: &mut Vec<u8>) {
         let (page, next) = self.bindings.page(cursor, limit);
         let entries = page.into_iter().map(|(queue, pattern)| {
             let pattern = Pattern::new(pattern).expect("it was checked when it was bound");
@@ -391,7 +392,7 @@ impl Performer {
     /// Removes the messages with these sequences, except those that are leased.
     fn remove(
         &mut self,
-        ids: (u32, u32),
+        ids: Tag,
         queue: QueueId,
         sequences: Sequences<'_>,
         out: &mut Vec<u8>,

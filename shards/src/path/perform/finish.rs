@@ -4,6 +4,7 @@
 //! does the message leave its lease. If one log of this shard has both queues, the two changes are
 //! stored together or not at all. Otherwise an operation waits until the first one is committed.
 
+use ringway_protocol::Tag;
 use ringway_protocol::bytes::{Reader, text};
 use ringway_protocol::reply::{self, Settlement};
 use ringway_protocol::request::{Finish, Outcome, Put, Range, Ranges, Settle, Upload};
@@ -107,7 +108,7 @@ impl Performer {
             ending.end = End::Fail(AfterFailure::Retry(REFUSED_MS));
         }
         // This fails only if the queue was deleted with its messages.
-        self.end_job(ending, (0, 0), &mut Vec::new()).ok();
+        self.end_job(ending, Tag::new(0, 0), &mut Vec::new()).ok();
     }
 
     /// Decides which posting the caller of a job gets, and how the job ends afterwards. Changes
@@ -173,7 +174,7 @@ impl Performer {
     pub fn end_job(
         &mut self,
         ending: Ending,
-        ids: (u32, u32),
+        ids: Tag,
         out: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
         let (Ending { queue, lease, range, end, report, .. }, mut room) = (ending, [0; 8]);

@@ -1,5 +1,6 @@
 //! Carries out a series of requests about one message each as a batch, and answers each of them.
 
+use ringway_protocol::Tag;
 use ringway_protocol::reply::{self, PutOutcome, PutRun, Receipt, Settlement};
 use ringway_protocol::request::{PUT_PREFIX_BYTES, Put, SingleAck, SinglePut, SingleTake};
 use ringway_protocol::{Kind, QueueId, Records, Tags};
@@ -128,7 +129,7 @@ impl Performer {
         origin: &Origin,
         queue: QueueId,
         records: &[u8],
-        requests: &[(u32, u32)],
+        requests: &[Tag],
         out: &mut Vec<u8>,
     ) -> bool {
         let Ok(records) = Records::parse(records, requests.len() as u32) else { return false };
@@ -167,7 +168,7 @@ impl Performer {
 
 /// Writes the receipt that each message of a batch would have got alone.
 #[inline(always)]
-fn write_receipts(stored: &Stored, requests: &[(u32, u32)], out: &mut Vec<u8>) {
+fn write_receipts(stored: &Stored, requests: &[Tag], out: &mut Vec<u8>) {
     let level = stored.level();
     if stored.is_plain() {
         let each = requests.iter().zip(stored.first_sequence()..);
@@ -195,7 +196,7 @@ fn write_receipts(stored: &Stored, requests: &[(u32, u32)], out: &mut Vec<u8>) {
 pub struct Gathered {
     records: Vec<u8>,
     /// The stream and the number of each request.
-    ids: Vec<(u32, u32)>,
+    ids: Vec<Tag>,
     /// So many puts were refused together, and are yet to be tried one by one.
     refused: u64,
 }

@@ -4,6 +4,7 @@ pub use crate::peer::{PATIENCE, routes, subscribe};
 
 use crate::peer::{self, Received, batch, name_on, plane, take};
 use crate::waiting::reaches;
+use ringway_protocol::Tag;
 use ringway_protocol::request::{
     ChangeGroup, GroupFlags, GroupOperation, Put, Range, Start, Subscribe, Take, encode_settle,
 };
@@ -167,7 +168,7 @@ impl Peer {
     pub fn ack(&mut self, queue: QueueId, lease: LeaseId, count: u32) {
         let (number, mut bytes) = (self.client.number(), Vec::new());
         let all = [Range { first: 0, count }];
-        encode_settle(Kind::Ack, (queue, lease), &all, (0, number), &mut bytes);
+        encode_settle(Kind::Ack, (queue, lease), &all, Tag::new(0, number), &mut bytes);
         self.client.say(&bytes);
         match self.reply_to(number).reply() {
             Reply::Settled(settled, _) => assert_eq!(settled.settled, count),

@@ -1,6 +1,7 @@
 //! Streams of one connection: one that waits for credit, room or messages stops no other.
 
 use super::peer::{PATIENCE, Peer, on_planes, subscribe};
+use ringway_protocol::Tag;
 use ringway_protocol::request::{Put, Range, Take, encode_settle};
 use ringway_protocol::{
     Code, FullPolicy, GroupId, Kind, QueueOptions, Records, Reply, Request, record,
@@ -83,7 +84,7 @@ fn a_stalled_stream_stops_no_other() {
                         assert!(got.insert(stream), "each in turn");
                         let (mut ack, all) = (Vec::new(), [Range { first: 0, count: 1 }]);
                         let of = (served, delivery.lease);
-                        encode_settle(Kind::Ack, of, &all, (stream, 3), &mut ack);
+                        encode_settle(Kind::Ack, of, &all, Tag::new(stream, 3), &mut ack);
                         peer.client.say(&ack);
                     }
                     other => panic!("stream {stream}: {other:?}"),

@@ -10,7 +10,7 @@ use ringway_client::{Paused, WORKFLOW_SUFFIX};
 use rustix::process::Signal;
 
 use super::ledger::{Begin, Blow, Entry, Ledger, now_us};
-use super::programs::{PoolKind, Process, Runner, USERS, signal_worker};
+use super::programs::{PoolKind, Process, Programs, Runner, USERS, signal_worker};
 use super::round::{Round, wait_for};
 use super::servers::Servers;
 use crate::fault::Fault;
@@ -36,7 +36,7 @@ impl Round<'_> {
         if fault == Fault::Deploy {
             return Ok(self.deploy(chance)?.map(|details| (fault, details)));
         }
-        let kinds = self.programs.pools().into_iter().filter(|kind| kind.runner == Runner::Program);
+        let kinds = Programs::pools().into_iter().filter(|kind| kind.runner == Runner::Program);
         let mut queues = Vec::from_iter(kinds.map(|kind| kind.queue));
         queues.dedup();
         queues.retain(|queue| *queue != "held");
@@ -108,9 +108,6 @@ impl Round<'_> {
     /// Replaces a user's pools of tasks in turn. Each old one ends when its successor has started.
     /// At least one of them has the new version at any time.
     fn deploy(&mut self, chance: &mut Chance) -> Result<Option<String>, String> {
-        if !self.programs.has_deploys {
-            return Ok(None);
-        }
         let (user, since_us) = (chance.pick(&USERS), now_us());
         let prefix = format!("{user}.limited.");
         let names = |pools: &[Process]| {

@@ -44,9 +44,6 @@ pub fn run(
 ) -> Result<(), String> {
     let name = format!("ringway-chaos-application-{seed}-{}", std::process::id());
     let programs = Programs::install(settings, &program, &std::env::temp_dir().join(name))?;
-    if !programs.has_job_control {
-        println!("job control is left out: the program or the Python client is too old for it");
-    }
     let token = programs.create_user("operator", "--put * --take * --administer * --operate")?;
     let mut more = vec![format!("--users={}", programs.users().display())];
     more.extend_from_slice(&settings.serve);

@@ -37,14 +37,10 @@ const FILES: [(&str, &str); 6] = [
 pub struct Programs {
     ringway: PathBuf,
     python_client: PathBuf,
-    go_worker: Option<PathBuf>,
+    go_worker: PathBuf,
     /// Has the files of the application, the tokens, and a folder for each round.
     pub folder: PathBuf,
     pub patience: Duration,
-    /// False if the program or the Python client is too old for it.
-    pub has_job_control: bool,
-    /// False if the Python client is too old to refuse a job, or to run a pool.
-    pub has_deploys: bool,
 }
 
 /// Where the processes of a round work.
@@ -116,37 +112,29 @@ impl Programs {
             fs::canonicalize(path).map_err(|error| format!("{}: {error}", path.display()))
         };
         fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        let build = || finish(Command::new(GO_SCRIPT).arg("worker"));
-        let go_worker = (!settings.without_go).then(build).transpose()?;
         let programs = Self {
-            go_worker: go_worker.map(|path| path.trim().into()),
+            go_worker: finish(Command::new(GO_SCRIPT).arg("worker"))?.trim().into(),
             ringway: found(ringway)?,
             python_client: found(&settings.python_client)?,
             folder: found(folder)?,
             patience: *settings.patience,
-            has_deploys: settings.python_client.join("ringway/pool").exists(),
-            has_job_control: settings.python_client.join("ringway/tasks.py").exists()
-                && finish(Command::new(found(ringway)?).args(["job", "--help"])).is_ok(),
         };
         FILES.iter().try_for_each(|(name, text)| write(&folder.join(name), text))?;
         let all = |queues: &str| format!("--put {queues} --take {queues} --administer {queues}");
         for user in USERS {
             let replies = "--take ringway-replies --administer ringway-replies";
             programs.create_user(user, &format!("{} {replies}", all(user)))?;
-            let pool = if settings.trusted_pools { all("*") } else { format!("--take {user}") };
-            programs.create_user(&format!("{user}-pool"), &pool)?;
+            programs.create_user(&format!("{user}-pool"), &format!("--take {user}"))?;
         }
         Ok(programs)
     }
 
     /// The pools of a user.
-    pub fn pools(&self) -> Vec<PoolKind> {
-        let in_go = GO_POOLS.into_iter().filter(|_| self.go_worker.is_some());
+    pub fn pools() -> Vec<PoolKind> {
         let kinds = POOLS.into_iter().map(|queue| (queue, Runner::Program));
-        let kinds = kinds.chain(in_go.map(|queue| (queue, Runner::Go)));
-        let kinds = kinds.chain(self.has_deploys.then_some(("jobs", Runner::Python)));
-        let kinds = kinds.map(|(queue, runner)| PoolKind { queue, runner, is_old: false });
-        kinds.filter(|kind| self.has_job_control || kind.queue != "limited").collect()
+        let kinds = kinds.chain(GO_POOLS.map(|queue| (queue, Runner::Go)));
+        let kinds = kinds.chain([("jobs", Runner::Python)]);
+        kinds.map(|(queue, runner)| PoolKind { queue, runner, is_old: false }).collect()
     }
 
     /// The file of users for the server.
@@ -170,8 +158,6 @@ impl Programs {
         command.args(["--token-file", &format!("{user}.token"), "--prefix", &place.prefix(user)]);
         command.args(["--seed", &seed.to_string()]);
         command.args(["--patience", &self.patience.as_secs_f64().to_string()]);
-        command.args(self.has_job_control.then_some("--job-control"));
-        command.args(self.has_deploys.then_some("--deploys"));
         Process::start(command, place, format!("{user}.caller"))
     }
 
@@ -185,10 +171,10 @@ impl Programs {
         let PoolKind { queue, runner, is_old } = kind;
         let name = format!("{user}.{queue}.{number}{}", kind.ending());
         let (mut command, full_name) = (self.command(place), place.prefix(user) + queue);
-        match (runner, &self.go_worker) {
-            (Runner::Go, Some(worker)) => command.arg(worker).args(["--queue", &full_name]),
-            (Runner::Python, _) => command.args(["python3", "tasks.py", "--queue", &full_name]),
-            _ => command.arg(&self.ringway).args(["work", &full_name]),
+        match runner {
+            Runner::Go => command.arg(&self.go_worker).args(["--queue", &full_name]),
+            Runner::Python => command.args(["python3", "tasks.py", "--queue", &full_name]),
+            Runner::Program => command.arg(&self.ringway).args(["work", &full_name]),
         };
         command.env("CHAOS_VERSION", if is_old { "1" } else { "2" });
         command.args(["--address", &place.address, "--token-file", &format!("{user}-pool.token")]);

@@ -91,7 +91,7 @@ impl<'r> Round<'r> {
             lines.iter().filter(|it| matches!(it.entry, Entry::Ready)).count() == USERS.len()
         })?;
         for user in USERS {
-            self.programs.pools().into_iter().try_for_each(|kind| self.start_pool((user, kind)))?;
+            Programs::pools().into_iter().try_for_each(|kind| self.start_pool((user, kind)))?;
         }
         // Python pools start last. On a busy host, that would take most of a short round.
         self.await_lines("the Python pools begin no job", |lines| {

@@ -1,5 +1,6 @@
 //! What a shard with a planted bug sends instead of the frames that it meant to send.
 
+use ringway_protocol::Tag;
 use ringway_protocol::frame::{self, Frame, Kind, REPLY, Split};
 use ringway_protocol::limits::FRAME_BYTES_MAX;
 use ringway_protocol::reply::{self, Run, delivery_prefix};
@@ -79,7 +80,7 @@ fn phantom(frame: Frame<'_>, whole: &[u8], out: &mut Vec<u8>) {
 fn refusal_hidden(frame: Frame<'_>, whole: &[u8], out: &mut Vec<u8>) {
     let Header { stream, request, .. } = frame.header;
     if is_reply(frame, Kind::Put, Code::QueueFull) {
-        reply::put(out, (stream, request), u64::MAX >> 1, 1, Level::Memory);
+        reply::put(out, Tag { stream, request }, u64::MAX >> 1, 1, Level::Memory);
     } else {
         out.extend_from_slice(whole);
     }

@@ -1,5 +1,6 @@
 //! What the examples of the protocol's pages must show from credit on, written by the real encoder.
 
+use ringway_protocol::Tag;
 use ringway_protocol::frame::{self, Header};
 use ringway_protocol::record;
 use ringway_protocol::reply::{
@@ -118,7 +119,10 @@ pub fn requests() -> Blocks {
                 32,
             ),
         ),
-        ("remove-request", written(|out| encode_remove(queue, &[7, SCHEDULED], (0, 33), out))),
+        (
+            "remove-request",
+            written(|out| encode_remove(queue, &[7, SCHEDULED], Tag::new(0, 33), out)),
+        ),
         ("move-request", redrive()),
         ("bind-request", request(Request::Bind(binding()), 0, 35)),
         ("unbind-request", request(Request::Unbind(binding()), 0, 36)),
@@ -191,7 +195,7 @@ fn subscribe() -> Vec<u8> {
 fn transfer() -> Vec<u8> {
     let (record, range) = (plain(b"done"), Range { first: 0, count: 1 });
     let put = Put::new(other_queue(), one(&record));
-    written(|out| encode_transfer((queue(), lease()), &[range], &put, (0, 29), out))
+    written(|out| encode_transfer((queue(), lease()), &[range], &put, Tag::new(0, 29), out))
 }
 
 fn redrive() -> Vec<u8> {
@@ -209,9 +213,10 @@ fn redrive() -> Vec<u8> {
 
 pub fn replies() -> Blocks {
     let gone = Rejection::new(Code::NoSuchQueue, "no queue of this shard has that name or id");
-    let done = |kind, id| written(|out| reply::done(out, kind, (0, id)));
-    let number = |kind, id, number| written(|out| reply::number(out, kind, (0, id), number));
-    let pair = |kind, id, pair| written(|out| reply::pair(out, kind, (0, id), pair));
+    let done = |kind, id| written(|out| reply::done(out, kind, Tag::new(0, id)));
+    let number =
+        |kind, id, number| written(|out| reply::number(out, kind, Tag::new(0, id), number));
+    let pair = |kind, id, pair| written(|out| reply::pair(out, kind, Tag::new(0, id), pair));
     let settlement = Settlement { settled: 1, ..Settlement::default() };
     let receipt = Receipt::plain(9, 1, Level::Memory, false);
     let all_moved = Moved { moved: 3, refused: 1, more: false };
@@ -226,44 +231,55 @@ pub fn replies() -> Blocks {
         ("put-again-reply", receipts(23, [PutOutcome::Duplicate; 2])),
         ("subscribe-reply", number(Kind::Subscribe, 24, subscription().0)),
         ("subscribe-delivery-reply", delivery()),
-        ("subscribe-end-reply", written(|out| reply::refused(out, Kind::Subscribe, (0, 24), gone))),
+        (
+            "subscribe-end-reply",
+            written(|out| reply::refused(out, Kind::Subscribe, Tag::new(0, 24), gone)),
+        ),
         ("credit-reply", done(Kind::Credit, 25)),
         ("unsubscribe-reply", number(Kind::Unsubscribe, 26, 2)),
         ("extend-reply", pair(Kind::Extend, 27, (60_000, 2))),
-        ("transfer-reply", written(|out| reply::transferred(out, (0, 29), settlement, &receipt))),
-        ("group-reply", written(|out| reply::group(out, (0, 30), GroupId::new(0, 1), true))),
+        (
+            "transfer-reply",
+            written(|out| reply::transferred(out, Tag::new(0, 29), settlement, &receipt)),
+        ),
+        (
+            "group-reply",
+            written(|out| reply::group(out, Tag::new(0, 30), GroupId::new(0, 1), true)),
+        ),
         ("groups-reply", groups()),
         ("browse-reply", browsed()),
         ("remove-reply", pair(Kind::Remove, 33, (1, 1))),
-        ("move-reply", written(|out| reply::moved(out, (0, 34), all_moved))),
+        ("move-reply", written(|out| reply::moved(out, Tag::new(0, 34), all_moved))),
         ("bind-reply", number(Kind::Bind, 35, 1)),
         ("unbind-reply", number(Kind::Unbind, 36, 1)),
-        ("bindings-reply", written(|out| reply::bindings(out, (0, 37), 0, bindings))),
-        ("publish-reply", written(|out| reply::published(out, (0, 38), published))),
-        ("upload-reply", written(|out| reply::uploaded(out, (0, 40), blob(), 6))),
+        ("bindings-reply", written(|out| reply::bindings(out, Tag::new(0, 37), 0, bindings))),
+        ("publish-reply", written(|out| reply::published(out, Tag::new(0, 38), published))),
+        ("upload-reply", written(|out| reply::uploaded(out, Tag::new(0, 40), blob(), 6))),
         (
             "workflow-reply",
             written(|out| {
                 let reply = Reply::Workflow(r#"{"id":"4711","started":true}"#);
-                reply.encode(Kind::Workflow, (0, 44), out);
+                reply.encode(Kind::Workflow, Tag::new(0, 44), out);
             }),
         ),
         (
             "finish-reply",
             written(|out| {
                 let one = Settlement { settled: 1, ..Settlement::default() };
-                reply::settled(out, Kind::Finish, (0, 45), one, &[]);
+                reply::settled(out, Kind::Finish, Tag::new(0, 45), one, &[]);
             }),
         ),
         (
             "control-reply",
-            written(|out| Reply::Control(r#"{"rate":"10/s"}"#).encode(Kind::Control, (0, 47), out)),
+            written(|out| {
+                Reply::Control(r#"{"rate":"10/s"}"#).encode(Kind::Control, Tag::new(0, 47), out)
+            }),
         ),
-        ("report-reply", written(|out| reply::done(out, Kind::Report, (0, 46)))),
+        ("report-reply", written(|out| reply::done(out, Kind::Report, Tag::new(0, 46)))),
         (
             "download-reply",
             written(|out| {
-                reply::downloaded_prefix(out, (0, 43), 12, 6);
+                reply::downloaded_prefix(out, Tag::new(0, 43), 12, 6);
                 out.extend_from_slice(b"second");
             }),
         ),
@@ -278,14 +294,14 @@ fn described() -> Vec<u8> {
         parts: 2,
         name: "emails",
     };
-    written(|out| reply::described(out, (0, 39), &what))
+    written(|out| reply::described(out, Tag::new(0, 39), &what))
 }
 
 /// The reply to the put of a message for now and one for later.
 fn receipts(id: u32, outcomes: [PutOutcome; 2]) -> Vec<u8> {
     let run = |first_sequence, outcome| PutRun { first_sequence, count: 1, outcome }.to_bytes();
     let runs = [run(2, outcomes[0]), run(SCHEDULED, outcomes[1])];
-    written(|out| reply::receipt(out, (0, id), &Receipt::of_runs(Level::Memory, &runs)))
+    written(|out| reply::receipt(out, Tag::new(0, id), &Receipt::of_runs(Level::Memory, &runs)))
 }
 
 fn delivery() -> Vec<u8> {
@@ -307,7 +323,7 @@ fn groups() -> Vec<u8> {
     };
     let figures = GROUP_COLUMNS.map(known);
     written(|out| {
-        reply::groups(out, (0, 31), (1, figures.len()), |out| {
+        reply::groups(out, Tag::new(0, 31), (1, figures.len()), |out| {
             reply::group_entry(out, GroupId::DEFAULT, GroupFlags::default(), "default", &figures);
         });
     })
@@ -322,7 +338,7 @@ fn browsed() -> Vec<u8> {
         state: MessageState::Ready,
     };
     written(|out| {
-        reply::browse_page(out, (0, 32), |out| {
+        reply::browse_page(out, Tag::new(0, 32), |out| {
             reply::browse_entry(out, &standing, &plain(b"hello"));
             (0, 1)
         });

@@ -1,6 +1,7 @@
 //! What the examples of the protocol's pages must show, written by the real encoder: the requests
 //! and replies up to echo. The later kinds are in `further`.
 
+use ringway_protocol::Tag;
 use ringway_protocol::frame::{self, Header};
 use ringway_protocol::greeting::{Greet, Welcome};
 use ringway_protocol::reply::{ListEntry, QUEUE_COLUMNS, RangeVerdict, Run, Settlement, Verdict};
@@ -64,7 +65,7 @@ pub fn requests(records: Records<'_>) -> Blocks {
         let range = |(first, count): &(u32, u32)| Range { first: *first, count: *count };
         let ranges: Vec<Range> = ranges.iter().map(range).collect();
         let mut out = Vec::new();
-        encode_settle(kind, (queue, lease()), &ranges, (0, id), &mut out);
+        encode_settle(kind, (queue, lease()), &ranges, Tag::new(0, id), &mut out);
         out
     };
     let options = Some(events);
@@ -83,7 +84,13 @@ pub fn requests(records: Records<'_>) -> Blocks {
         (
             "nack-later-request",
             written(|out| {
-                encode_nack((queue, lease()), &[Range { first: 0, count: 1 }], 5000, (0, 28), out);
+                encode_nack(
+                    (queue, lease()),
+                    &[Range { first: 0, count: 1 }],
+                    5000,
+                    Tag::new(0, 28),
+                    out,
+                );
             }),
         ),
         ("stat-request", request(Request::Stat { queue: Some(queue) }, 0, 12)),
@@ -148,25 +155,28 @@ pub fn replies(records: Records<'_>) -> Blocks {
     });
     vec![
         ("greet-reply", framed(Kind::Greet, 0, &|out| welcome.encode(out))),
-        ("declare-reply", written(|out| reply::declared(out, (0, 1), queue, true))),
-        ("open-reply", written(|out| reply::number(out, Kind::Open, (0, 3), queue.0))),
-        ("put-reply", written(|out| reply::put(out, (0, 7), 0, 2, Level::Memory))),
+        ("declare-reply", written(|out| reply::declared(out, Tag::new(0, 1), queue, true))),
+        ("open-reply", written(|out| reply::number(out, Kind::Open, Tag::new(0, 3), queue.0))),
+        ("put-reply", written(|out| reply::put(out, Tag::new(0, 7), 0, 2, Level::Memory))),
         ("take-reply", delivery),
         ("take-empty-reply", nothing),
-        ("ack-reply", written(|out| reply::settled(out, Kind::Ack, (0, 10), all, &[]))),
-        ("nack-reply", written(|out| reply::settled(out, Kind::Nack, (0, 11), none, &verdicts))),
+        ("ack-reply", written(|out| reply::settled(out, Kind::Ack, Tag::new(0, 10), all, &[]))),
+        (
+            "nack-reply",
+            written(|out| reply::settled(out, Kind::Nack, Tag::new(0, 11), none, &verdicts)),
+        ),
         (
             "stat-reply",
             framed(Kind::Stat, 12, &|out| {
                 reply::figures(out, figures.len(), [figures.to_vec()].into_iter());
             }),
         ),
-        ("list-reply", written(|out| reply::page(out, (0, 13), 0, [entry].into_iter()))),
-        ("purge-reply", written(|out| reply::number(out, Kind::Purge, (0, 14), 3))),
-        ("delete-reply", written(|out| reply::number(out, Kind::Delete, (0, 15), 2))),
+        ("list-reply", written(|out| reply::page(out, Tag::new(0, 13), 0, [entry].into_iter()))),
+        ("purge-reply", written(|out| reply::number(out, Kind::Purge, Tag::new(0, 14), 3))),
+        ("delete-reply", written(|out| reply::number(out, Kind::Delete, Tag::new(0, 15), 2))),
         ("ping-reply", framed(Kind::Ping, 16, &|_| {})),
-        ("echo-reply", written(|out| Reply::Echo(b"abc").encode(Kind::Echo, (3, 17), out))),
-        ("refusal-reply", written(|out| reply::refused(out, Kind::Put, (0, 18), no_queue))),
-        ("goodbye", written(|out| reply::refused(out, Kind::Goodbye, (0, 0), too_large))),
+        ("echo-reply", written(|out| Reply::Echo(b"abc").encode(Kind::Echo, Tag::new(3, 17), out))),
+        ("refusal-reply", written(|out| reply::refused(out, Kind::Put, Tag::new(0, 18), no_queue))),
+        ("goodbye", written(|out| reply::refused(out, Kind::Goodbye, Tag::new(0, 0), too_large))),
     ]
 }

@@ -2,6 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use ringway_protocol::Tag;
 use ringway_protocol::reply::{
     self, BrowseEntry, Description, GROUP_COLUMNS, Moved, Published, PutOutcome, PutRun, Receipt,
     Removal, Settlement, Standing,
@@ -194,7 +195,7 @@ fn moves() -> impl Strategy<Value = Request<'static>> {
     let transfers =
         (queues(), leases(), ranges(), puts()).prop_map(|(queue, lease, ranges, put)| {
             let mut out = Vec::new();
-            encode_transfer((queue, lease), &ranges, &put, (0, 0), &mut out);
+            encode_transfer((queue, lease), &ranges, &put, Tag::new(0, 0), &mut out);
             Request::decode(only_frame(out.leak())).expect("a written transfer is valid")
         });
     prop_oneof![moves, transfers]

@@ -13,6 +13,7 @@ pub mod spec;
 pub mod standby;
 pub mod words;
 
+use ringway_protocol::Tag;
 use ringway_protocol::reply::QUEUE_COLUMNS;
 use ringway_protocol::request::{Put, Range, Settle, encode_nack, encode_settle};
 use ringway_protocol::{
@@ -95,8 +96,8 @@ pub fn settle_with<'a>(
         ranges.iter().map(|(first, count)| Range { first: *first, count: *count }).collect();
     room.clear();
     match delay_ms {
-        None => encode_settle(Kind::Ack, lease, &ranges, (0, 0), room),
-        Some(delay_ms) => encode_nack(lease, &ranges, delay_ms, (0, 0), room),
+        None => encode_settle(Kind::Ack, lease, &ranges, Tag::new(0, 0), room),
+        Some(delay_ms) => encode_nack(lease, &ranges, delay_ms, Tag::new(0, 0), room),
     }
     match Request::decode(whole(room)) {
         Ok(Request::Ack(settle) | Request::Nack(settle)) => settle,

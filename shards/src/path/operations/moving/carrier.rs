@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringway_protocol::Tag;
 use ringway_protocol::limits::{CHUNK_BYTES_MAX, MOVE_MESSAGES_MAX};
 use ringway_protocol::request::{Download, Range, Upload, encode_remove, encode_settle};
 use ringway_protocol::{
@@ -143,7 +144,7 @@ impl<'a> Carrier<'a> {
         let Leased { from, lease, .. } = *leased;
         if !ranges.is_empty() {
             let mut ack = Vec::new();
-            encode_settle(Kind::Ack, (from, lease), &ranges, (ALONE, 0), &mut ack);
+            encode_settle(Kind::Ack, (from, lease), &ranges, Tag::new(ALONE, 0), &mut ack);
             let (shard, here) = self.operation.with(|it| (it.shard_of(from), it.here()));
             // Other shards have committed their puts before they replied, but this one has not.
             // Its own log has the puts before the end of the lease.
@@ -307,7 +308,7 @@ pub(super) async fn name_of(operation: &Operation, queue: QueueId) -> Option<Str
 
 /// Removes a message of a queue or part for all groups. Returns 1 if it was there.
 pub(super) async fn remove(operation: &Operation, queue: QueueId, sequence: u64) -> u32 {
-    let request = |out: &mut _| encode_remove(queue, &[sequence], (ALONE, 0), out);
+    let request = |out: &mut _| encode_remove(queue, &[sequence], Tag::new(ALONE, 0), out);
     operation.with(|runner| runner.ask_frame(runner.shard_of(queue), request));
     let mut removed = 0;
     let count = |_: &mut Runner<'_>, reply: ShardReply<'_>| {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::task::Poll;
 
+use ringway_protocol::Tag;
 use ringway_protocol::reply::{self, GROUP_COLUMNS, QUEUE_COLUMNS};
 use ringway_protocol::request::{Browse, GroupFlags, GroupOperation, MessageState};
 use ringway_protocol::{
@@ -162,11 +163,11 @@ impl Sums {
     }
 
     /// Appends the reply for the whole queue.
-    fn write(&self, out: &mut Vec<u8>, (kind, named): (Kind, u32), ids: (u32, u32)) {
+    fn write(&self, out: &mut Vec<u8>, (kind, named): (Kind, u32), ids: Tag) {
         let number = self.row.first().copied().unwrap_or(0);
         match kind {
             Kind::Stat => {
-                frame::write(out, Header::reply(kind, Code::Ok, ids.0, ids.1), |out| {
+                frame::write(out, Header::reply(kind, Code::Ok, ids.stream, ids.request), |out| {
                     reply::figures(out, self.row.len(), std::iter::once(self.row.clone()));
                 });
             }

@@ -213,6 +213,7 @@ mod tests {
     use ringway_protocol::{Frame, HEADER_BYTES, Header};
 
     use super::*;
+    use ringway_protocol::Tag;
 
     #[test]
     fn receipts_of_parts_become_one_in_the_order_of_the_batch() {
@@ -227,7 +228,7 @@ mod tests {
         for (part, runs) in receipts {
             let runs: Vec<_> = runs.into_iter().map(PutRun::to_bytes).collect();
             let mut bytes = Vec::new();
-            reply::receipt(&mut bytes, (0, 0), &Receipt::of_runs(Level::Memory, &runs));
+            reply::receipt(&mut bytes, Tag::new(0, 0), &Receipt::of_runs(Level::Memory, &runs));
             let (header, body) = bytes.split_first_chunk::<HEADER_BYTES>().expect("a frame");
             let frame = Frame { header: Header::decode(header), body };
             split.hear(&ShardReply { shard: 0, part: 7 + part, queue: 0, pushed: false, frame });

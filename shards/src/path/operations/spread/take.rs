@@ -10,6 +10,7 @@
 use std::rc::Rc;
 use std::task::Poll;
 
+use ringway_protocol::Tag;
 use ringway_protocol::reply::delivery_prefix;
 use ringway_protocol::request::{Range, Take, encode_settle};
 use ringway_protocol::{
@@ -125,7 +126,7 @@ pub(crate) async fn take(
         delivery[..LEASE_BYTES].fill(0);
         let (queue, all) = (QueueId(reply.queue), [Range { first: 0, count }]);
         runner.ask_frame(runner.shard_of(queue), |out| {
-            encode_settle(Kind::Ack, (queue, lease), &all, (ALONE, ACK), out);
+            encode_settle(Kind::Ack, (queue, lease), &all, Tag::new(ALONE, ACK), out);
         });
         Poll::Ready(true)
     });
@@ -146,7 +147,7 @@ pub(crate) async fn take(
         })
         .await;
     operation.with(|runner| {
-        runner.reply(0, |out, (stream, request)| {
+        runner.reply(0, |out, Tag { stream, request }| {
             let header = Header::reply(Kind::Take, Code::Ok, stream, request);
             frame::write(out, header, |out| match is_settled {
                 true => out.extend_from_slice(delivery),

@@ -89,8 +89,9 @@ impl Plane {
 
     pub fn ask(&mut self, peer: usize, asked: Asked, ask: Ask, request: &Request<'_>) {
         self.with(|peers, _, outside| {
-            peers[peer]
-                .ask(asked, ask, 0, outside, |name, out| request.encode(name.0, name.1, out));
+            peers[peer].ask(asked, ask, 0, outside, |name, out| {
+                request.encode(name.stream, name.request, out)
+            });
         });
     }
 }
