@@ -26,7 +26,7 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.fixture(scope="session")
 def one_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """A server whose shards have no ports of their own, so that all connections use one port."""
+    """A second server, whose connections and handoffs the tests of shortcuts count."""
     with serving(tmp_path_factory.mktemp("one-port")) as where:
         yield where
 

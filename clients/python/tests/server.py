@@ -123,7 +123,7 @@ def start_hosts(
     """New hosts for a cluster, which are no members yet. Each letter names the folder of one."""
     hosts = []
     for folder in (at / name for name in names):
-        # The ports of its two shards lie between the one for clients and the one for hosts.
+        # The release check also starts 0.2.0, whose two shards take the ports in between.
         port, own = free_port(3), [f"--data={folder}/data", "--cluster-log-bytes=1048576"]
         if "--cluster-listen" not in flags:
             own.append(f"--cluster-listen=127.0.0.1:{port + 3}")
