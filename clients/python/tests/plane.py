@@ -22,12 +22,11 @@ def greeting(shard: int, shards: int, partitions: bytes, start: int = 1, version
 
 
 class Plane:
-    """A greeting that asks for no shard leads to the shard ``first``."""
+    """A greeting that asks for no shard leads to shard 0."""
 
     def __init__(self, shards: int, partitions: bytes) -> None:
         self.shards = shards
         self.partitions = partitions
-        self.first = 0
         self._starts = 1
         self.open: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
 
@@ -40,9 +39,9 @@ class Plane:
         self._server.close()
         await self._disconnect()
 
-    async def restart(self, shards: int, partitions: bytes, first: int) -> None:
+    async def restart(self, shards: int, partitions: bytes) -> None:
         """Ends all connections, and greets new ones with these shards and partitions."""
-        self.shards, self.partitions, self.first = shards, partitions, first
+        self.shards, self.partitions = shards, partitions
         self._starts += 1
         await self._disconnect()
 
@@ -52,7 +51,7 @@ class Plane:
         await asyncio.gather(*self.open)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        shard = self.first
+        shard = 0
         task = asyncio.current_task()
         assert task, "a server runs this in a task"
         self.open[task] = writer

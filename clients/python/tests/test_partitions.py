@@ -77,18 +77,14 @@ def test_a_restart_with_another_number_of_shards_and_partitions() -> None:
         async with plane, ringway.aio.connect(plane.address) as client:
             await client.ping()
             await arrive_at(client, SIXTEEN_ON_3)
-            for shards, partitions, first in [
-                (5, TWO_ON_5, 3),
-                (2, bytes([0, 1, 0, 1]), 1),
-                (3, SIXTEEN_ON_3, 2),
-            ]:
-                await plane.restart(shards, partitions, first)
+            for shards, partitions in [(5, TWO_ON_5), (2, bytes([0, 1, 0, 1])), (3, SIXTEEN_ON_3)]:
+                await plane.restart(shards, partitions)
                 await client.ping()
                 await arrive_at(client, partitions)
-                await keep_connections(client, plane, len({first, *partitions}))
+                await keep_connections(client, plane, len({0, *partitions}))
                 # Ids from before the restart may have a partition that does not exist any more.
-                assert await shards_of(client, [200]) == [first]
-            await plane.restart(5, TWO_ON_5, 0)
+                assert await shards_of(client, [200]) == [0]
+            await plane.restart(5, TWO_ON_5)
             assert len(await shards_of(client, range(16))) == 16, "without a new greeting"
 
     asyncio.run(run())
@@ -100,7 +96,7 @@ def test_requests_follow_partitions_although_the_first_connection_is_unused() ->
         async with plane, ringway.aio.connect(plane.address) as client:
             await client.ping()
             await arrive_at(client, [1, 2])
-            await plane.restart(4, bytes([3, 1]), 0)
+            await plane.restart(4, bytes([3, 1]))
             await arrive_at(client, [3, 1])
 
     asyncio.run(run())
@@ -126,7 +122,7 @@ def test_a_subscription_is_changed_on_its_own_connection() -> None:
             subscription = await client.carrier.wait(begin, lambda _: None)
             await client.carrier.call(requests.credit(queue, subscription.id, 5))
             began.clear()
-            await plane.restart(3, bytes([2, 0, 1]), 0)
+            await plane.restart(3, bytes([2, 0, 1]))
             await client.ping()
             await began.wait()
             await arrive_at(client, [2, 0])
