@@ -85,7 +85,7 @@ def check(client):
     assert one(client.open("films")).read() == payload(7) * 300
 
     mails = client.open("mails")
-    assert mails.put("again", dedup_id="once").duplicate
+    assert mails.put("read", dedup_id="once").duplicate
     [unread] = mails.take(10)
     assert (unread.payload, unread.key, unread.headers["language"]) == (b"unread", b"ann", b"de")
     assert [it.payload for it in mails.group("audit").take(10)] == [b"read", b"unread"]

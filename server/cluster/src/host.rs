@@ -40,6 +40,7 @@ use planes::Planes;
 use proxy::{Clients, Proxy, Tunnels};
 use ringway_gateway::Gateway;
 use ringway_gateway::cluster::{Answer, Cluster, Request, Survey};
+use ringway_protocol::code::GOING_DOWN;
 use ringway_protocol::greeting::ClusterId;
 use ringway_protocol::{Code, Rejection};
 use ringway_shards::gateway::GatewayPorts;
@@ -56,6 +57,7 @@ use ringway_shards::users::User;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -111,6 +113,8 @@ struct Handle {
     /// The address of each shard's host in the layout that this host has begun last.
     shard_hosts: watch::Receiver<Vec<String>>,
     stands_in: bool,
+    /// Whether the host has begun to stop. Clients wait for its return if they are told so.
+    is_stopping: Arc<AtomicBool>,
 }
 
 impl Host {
@@ -173,6 +177,7 @@ impl Host {
             cluster,
             clients: Clients::default(),
             stands_in: false,
+            is_stopping: Arc::default(),
         };
         let (accepting, requests) = mpsc::unbounded_channel();
         // Only this thread keeps the privilege that new shards need, so it starts first.
@@ -223,6 +228,7 @@ impl Host {
     /// Lets the clients get their last replies, and another host lead if this one does. Then stops
     /// the node.
     pub fn stop(self) {
+        self.handle.is_stopping.store(true, SeqCst);
         self.tunnels.part();
         // The node ends only after this, or with the process.
         let _ = self.handle.events.blocking_send(Event::Stop);
@@ -295,6 +301,7 @@ impl dispatch::Proxy for Handle {
 
     fn refusal(&self) -> Option<Rejection> {
         self.stands_in.then(|| match *self.route.borrow() {
+            _ if self.is_stopping.load(SeqCst) => GOING_DOWN,
             Route::Refuse(why) => why,
             Route::Leader(_) if self.clients.is_crowded() => CROWDED,
             _ => self.ailment.borrow().unwrap_or(ELECTING),

@@ -4,6 +4,8 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use ringway_protocol::Request;
+use ringway_protocol::greeting::Greet;
 use serde_json::Value;
 
 use super::{Cluster, PATIENCE, until};
@@ -141,18 +143,26 @@ fn a_host_that_stops_answers_the_connections_that_have_waited() {
     let host = (cluster.leader() + 1) % 3;
     let server = cluster.servers[host].take().expect("it runs");
     server.suspend();
-    let waiting = [(); 50].map(|()| {
+    let connect = |request: &[u8]| {
         let mut socket = TcpStream::connect((cluster.ip(host), 7311)).expect("it listens");
         socket.set_read_timeout(Some(PATIENCE)).expect("an option of every socket");
-        socket.write_all(b"GET /v1/queues HTTP/1.0\r\n\r\n").expect("the kernel has room");
+        socket.write_all(request).expect("the kernel has room");
         socket
-    });
+    };
+    let mut greeting = Vec::new();
+    Request::Greet(Greet::new(b"")).encode(0, 1, &mut greeting);
+    let requests = [&b"GET /v1/queues HTTP/1.0\r\n\r\n"[..], &greeting];
+    let waiting = [requests; 50].map(|pair| pair.map(connect));
     server.signal("TERM");
     server.signal("CONT");
-    for mut socket in waiting {
-        let mut status = [0; 12];
-        socket.read_exact(&mut status).expect("a response");
+    for [mut http, mut native] in waiting {
+        let (mut status, mut replies) = ([0; 12], Vec::new());
+        http.read_exact(&mut status).expect("a response");
         assert!(status.ends_with(b" 200") || status.ends_with(b" 503"), "{status:?}");
+        // Commands repeat their attempt only after this sentence.
+        native.read_to_end(&mut replies).expect("an orderly end");
+        let replies = String::from_utf8_lossy(&replies);
+        assert!(!replies.contains("electing"), "{replies}");
     }
     assert_eq!(server.ended().0.code(), Some(0));
 }
