@@ -218,11 +218,12 @@ type dialing struct {
 }
 
 // withRivals returns the attempts for one address. It may stand for all hosts of a cluster, and
-// lead to a silent one by chance. So further connections begin in pairs, with growing pauses.
+// lead to a silent one by chance. So three further ones begin together, with growing pauses.
 func withRivals(dial func(context.Context) (*conn, error)) []dialing {
 	attempts := []dialing{{dial, rivalPauseMin, false}}
 	for pause := rivalPauseMin; pause <= rivalPauseMax; pause *= 2 {
-		attempts = append(attempts, dialing{dial, 0, true}, dialing{dial, pause, true})
+		atOnce := dialing{dial, 0, true}
+		attempts = append(attempts, atOnce, atOnce, dialing{dial, pause, true})
 	}
 	return attempts
 }

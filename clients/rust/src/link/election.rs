@@ -29,7 +29,7 @@ const LOOK: Duration = Duration::from_millis(20);
 /// The own address may stand for all hosts. An inquiry greets it so often at once, and at most.
 const OWN_GREETINGS: (usize, usize) = (3, 8);
 /// The further connections to an address that begin together while none has greeted.
-const RIVALS: usize = 2;
+const RIVALS: usize = 3;
 /// A client that knows fewer hosts asks for them again, with pauses that double within this range.
 const HOSTS_ENOUGH: usize = 3;
 const LEARN_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));

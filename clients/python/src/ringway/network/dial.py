@@ -13,7 +13,7 @@ NEXT_SECONDS = 0.25
 """Seconds without an answer after which the next address is tried as well (RFC 8305)."""
 BUSY_SECONDS = 0.02
 """A timer that is later shows a process that lacks CPU time."""
-RIVALS = 2
+RIVALS = 3
 """The further connections to an address that begin together while none has greeted."""
 
 Target = tuple[socket.AddressFamily, tuple[Any, ...]]
